@@ -79,6 +79,17 @@ pub fn voters<'a>(members: impl IntoIterator<Item = &'a Member>) -> BTreeSet<Nod
     desired_voters(members, &BTreeSet::new(), &BTreeSet::new())
 }
 
+/// Returns why a director has no vote in a fleet with this many voters.
+#[doc(hidden)]
+#[must_use]
+pub const fn missing_vote_reason(voters: usize) -> &'static str {
+    if voters >= MAX_VOTING_DIRECTORS {
+        "it is not a voter, because at most five directors vote"
+    } else {
+        "it is not a voter (yet)"
+    }
+}
+
 /// Returns the members that should vote, preferring reachable ones. A witness keeps its vote when one with a lower ID
 /// returns, because all witnesses are equivalent.
 fn desired_voters<'a>(

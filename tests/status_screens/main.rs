@@ -192,3 +192,10 @@ fn own_dead_link_comes_before_the_peer_that_it_hides() {
     let screen = render_status(&pair_status::own_link_down(), false);
     assert!(causes(&screen)[0].contains("eth0 has no carrier"), "{screen}");
 }
+
+#[test]
+fn item_that_passes_only_on_a_sixth_director_gets_no_advice_to_repair_the_others() {
+    let screen = render_status(&pair_status::item_only_on_sixth_director(), false);
+    assert!(screen.contains("next: haproxy passes on lvs-6, but only the five"), "{screen}");
+    assert!(!screen.contains("repair haproxy"), "{screen}");
+}

@@ -42,6 +42,17 @@ pub fn failed_item_on_both() -> StatusResponse {
     status(LVS_1, Ok(holding(failing(), STARTED_AT)), Ok(failing()))
 }
 
+/// The fleet has grown to six directors, and HAProxy runs only on the one without a vote.
+#[must_use]
+pub fn item_only_on_sixth_director() -> StatusResponse {
+    let response = |id: u64| match id {
+        1 => holding(without_haproxy(standby(LVS_1)), STARTED_AT),
+        6 => standby(LVS_1),
+        _ => without_haproxy(standby(LVS_1)),
+    };
+    status_of(LVS_1, (1..=6).map(|id| (NodeId(id), Ok(response(id)))).collect())
+}
+
 /// `lvs-1` was shut down, and `lvs-2` has kept the VIP. Seen from `lvs-2`.
 #[must_use]
 pub fn one_off() -> StatusResponse {
@@ -128,6 +139,11 @@ fn status(
     first: Result<SelfResponse, NodeError>,
     second: Result<SelfResponse, NodeError>,
 ) -> StatusResponse {
+    status_of(seen_by, [(LVS_1, first), (LVS_2, second)].into())
+}
+
+/// Returns the status of a fleet with one director for each response.
+fn status_of(seen_by: NodeId, responses: NodeResponses) -> StatusResponse {
     let director = |name: &str, last_octet: u8| Candidate {
         name: name.to_owned(),
         roles: BTreeSet::from([Role::Director]),
@@ -146,13 +162,13 @@ fn status(
         unix_ms: STARTED_AT,
     };
     let mut state = State::init("web", director("lvs-1", 101));
-    for command in [Command::Admit(director("lvs-2", 102)), Command::Apply(apply)] {
+    let admit = |number: u8| Command::Admit(director(&format!("lvs-{number}"), 100 + number));
+    for command in (2..).take(responses.len() - 1).map(admit).chain([Command::Apply(apply)]) {
         let outcome = state.apply(state.applied() + 1, command);
         assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
     }
-    let voters = BTreeSet::from([LVS_1, LVS_2]);
+    let voters = lvsmesh_core::membership::voters(state.members());
     let raft = RaftStatus { id: seen_by, term: TERM, voters, ..RaftStatus::default() };
-    let responses = NodeResponses::from([(LVS_1, first), (LVS_2, second)]);
     fleet_status(&state, &raft, &responses, &format!("lvs-{}", seen_by.0))
 }
 

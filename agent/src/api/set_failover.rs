@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lvsmesh_core::failover::{FleetView, MoveStep};
+use lvsmesh_core::membership::missing_vote_reason;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
@@ -206,7 +207,7 @@ fn choose_target<'a>(
 fn ineligible_reason(view: &FleetView, member: &Member) -> Option<String> {
     let reason = match view.nodes.get(&member.id) {
         _ if !member.is_director() => "it is not a director",
-        _ if !view.voters.contains(&member.id) => "it is not a voter (yet)",
+        _ if !view.voters.contains(&member.id) => missing_vote_reason(view.voters.len()),
         _ if !view.directors.contains(&member.id) => "it is not in the set's `directors`",
         None => "it is unreachable",
         Some(node) => node.ineligible.as_deref()?,

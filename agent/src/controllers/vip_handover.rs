@@ -16,6 +16,7 @@ use lvsmesh_core::director_ranking::Criterion;
 use lvsmesh_core::events::Fact;
 use lvsmesh_core::failover::{self, FleetView, Move, Progress, Route, Step};
 use lvsmesh_core::lease::Input;
+use lvsmesh_core::membership::missing_vote_reason;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::version::Feature;
@@ -490,8 +491,9 @@ fn check_voting_director(fleet: &FleetHandle, member: &Member) -> Result<(), Str
     if !member.is_director() {
         return Err("it is not a director".to_owned());
     }
-    if !fleet.raft.status.borrow().voters.contains(&member.id) {
-        return Err("it is not a voter (yet)".to_owned());
+    let status = fleet.raft.status.borrow();
+    if !status.voters.contains(&member.id) {
+        return Err(missing_vote_reason(status.voters.len()).to_owned());
     }
     Ok(())
 }

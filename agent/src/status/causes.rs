@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::failover::{Outage, policy};
+use lvsmesh_core::membership::MAX_VOTING_DIRECTORS;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::released_text::internal::{PeerError, UNKNOWN_CA};
@@ -504,6 +505,20 @@ impl Evidence<'_> {
         }
     }
 
+    /// Returns the directors on which a tracked item passes, but which have no vote because five others have one.
+    fn nonvoting_directors_passing(&self, kind: &str, name: &str) -> Vec<String> {
+        let passes = |item: &v1::TrackedItem| {
+            item.kind == kind && item.name == name && item.outcome() == Some(TrackResult::Passing)
+        };
+        let is_surplus = |node: &&v1::NodeStatus| {
+            node.is_director()
+                && self.raft.voters.len() >= MAX_VOTING_DIRECTORS
+                && !self.raft.voters.contains(&NodeId(node.id))
+        };
+        let surplus = self.status.nodes.iter().filter(is_surplus);
+        surplus.filter(|node| node.tracked.iter().any(passes)).map(|it| it.name.clone()).collect()
+    }
+
     fn describe_tracked_item(&self, kind: &str, name: &str) -> v1::Cause {
         let is_failure = |item: &&v1::TrackedItem| {
             item.kind == kind && item.name == name && item.outcome() == Some(TrackResult::Failing)
@@ -525,7 +540,16 @@ impl Evidence<'_> {
                 (what, reasons.map(|(node, item)| format!("on {node}: {}", item.reason)).collect())
             }
         };
+        let healthy_nonvoters = self.nonvoting_directors_passing(kind, name);
+        let fails_on_every_voter = (self.status.nodes.iter())
+            .filter(|node| node.is_director() && self.raft.voters.contains(&NodeId(node.id)))
+            .all(|node| nodes.contains(&node.name));
         let next_step = match items.iter().any(|item| item.mandatory) {
+            _ if fails_on_every_voter && !healthy_nonvoters.is_empty() => format!(
+                "{name} passes on {}, but only the five directors that vote can hold VIPs; remove the directors that \
+                 need no VIPs with lvsctl node remove, or run {name} on one that votes",
+                join_names(&healthy_nonvoters)
+            ),
             true => format!(
                 "this may be intended, as on a database replica; otherwise repair {name} on {list}"
             ),

@@ -3,6 +3,7 @@
 use super::outage::{Loss, Outage};
 use super::view::{FleetView, Hold, NodeView, TRACK_PENDING_REASON};
 use crate::director_ranking::Programs;
+use crate::membership::missing_vote_reason;
 use crate::model::NodeId;
 
 impl FleetView {
@@ -14,7 +15,7 @@ impl FleetView {
     pub fn check_failback_target(&self, holder: NodeId, target: NodeId) -> Result<(), String> {
         let node = self.nodes.get(&target).filter(|_| self.directors.contains(&target));
         let Some((node, own)) = node.zip(self.nodes.get(&holder)) else {
-            return Err("it is not a voter (yet)".to_owned());
+            return Err(missing_vote_reason(self.voters.len()).to_owned());
         };
         let fault = match &node.fitness.programs {
             Programs::Fail(reason) => Some(reason.clone()),

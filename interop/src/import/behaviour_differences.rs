@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use lvsmesh_core::membership::MAX_VOTING_DIRECTORS;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{Attach, Document, Pool, PoolSource};
 
@@ -71,6 +72,16 @@ pub(super) fn conflicting_preferences_remarks(document: &Document) -> Vec<String
         ))
     };
     document.failover_sets().into_iter().filter_map(remark_for).collect()
+}
+
+/// Returns a remark if some of the imported directors could never hold a VIP.
+pub(super) fn surplus_directors_remark(document: &Document, directors: usize) -> Option<String> {
+    (directors > MAX_VOTING_DIRECTORS && document.held().next().is_some()).then(|| {
+        format!(
+            "only the five directors that join first vote, and only those hold VIPs; of these {directors}, any other \
+             gets a vote only while one of the five is unreachable, whatever its priority and tracked items"
+        )
+    })
 }
 
 /// Joins up to three names and counts the rest: `a`, `a, b`, `a, b, c and 7 more`.

@@ -103,6 +103,7 @@ pub fn import(
     report.prepend_behaviour_differences(
         super::behaviour_differences::conflicting_preferences_remarks(&document)
             .into_iter()
+            .chain(super::behaviour_differences::surplus_directors_remark(&document, sources.len()))
             .chain(differences)
             .collect(),
     );

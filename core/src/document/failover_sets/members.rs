@@ -9,6 +9,7 @@ use super::held_groups;
 use crate::document::grammar::{Fault, Faults};
 use crate::document::routed_vips::{pools_by_name, static_real_servers};
 use crate::document::warnings::truncate_warnings;
+use crate::model::Vip;
 use crate::model::internal::SetName;
 use crate::model::{Document, Member, NoQuorum};
 
@@ -126,7 +127,32 @@ pub fn failover_set_warnings(
     let is_listed = |name: &String| document.held().any(|vip| vip.directors.contains(name));
     let nonvoting = directors.iter().filter(|it| !voting.contains(it) && is_listed(&it.name));
     lines.extend(truncate_warnings(nonvoting.map(|it| format!("vips[].directors: {} holds no VIPs while it does not vote; at most five directors vote", it.name))));
+    lines.extend(truncate_warnings(unmet_preference_warnings(document, directors, voting)));
     lines
+}
+
+/// Warns about each director without a vote that a group prefers to a director with one.
+fn unmet_preference_warnings(
+    document: &Document,
+    directors: &[&Member],
+    voting: &[&Member],
+) -> impl Iterator<Item = String> {
+    let is_preferred_to_a_voter = |director: &Member, vip: &Vip| {
+        let Some(position) = vip.preference.iter().position(|name| *name == director.name) else {
+            return false;
+        };
+        let mut voters = voting.iter().filter(|it| document.may_hold(&vip.failover_set, it));
+        voters.any(|voter| !vip.preference[..position].contains(&voter.name))
+    };
+    let nonvoting = directors.iter().filter(|it| !voting.contains(it));
+    nonvoting.filter_map(move |director| {
+        let vip = document.held().find(|vip| is_preferred_to_a_voter(director, vip))?;
+        Some(format!(
+            "vips[].preference: `{}` prefers {}, which holds no VIPs while it does not vote; only the five directors \
+             that joined first vote",
+            vip.name, director.name
+        ))
+    })
 }
 
 /// Returns a warning for each group with an address that was in another set. `is_strict` is whether the default set has

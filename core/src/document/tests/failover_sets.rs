@@ -304,3 +304,18 @@ fn change_must_not_leave_a_set_without_a_director_that_votes() {
         assert!(warnings.contains("lvs-2 holds no VIPs while it does not vote"), "{warnings}");
     }
 }
+
+#[test]
+fn preference_for_a_director_without_a_vote_is_a_warning() {
+    let members = [1, 2, 3].map(director);
+    let all: Vec<&Member> = members.iter().collect();
+    let warns = |preference: &[&str]| {
+        let mut document = decode(&minimal_tree()).unwrap();
+        document.vips[0].preference = preference.iter().map(|&name| name.to_owned()).collect();
+        failover_set_warnings(&document, &document, &all, &all[..2])
+            .concat()
+            .contains("prefers lvs-3")
+    };
+    assert!(warns(&["lvs-3"]) && warns(&["lvs-1", "lvs-3", "lvs-2"]));
+    assert!(!warns(&["lvs-2"]) && !warns(&["lvs-2", "lvs-1", "lvs-3"]));
+}

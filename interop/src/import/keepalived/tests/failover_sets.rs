@@ -385,3 +385,20 @@ fn export_keeps_the_order_of_each_set_and_an_item_with_an_unknown_set() {
     assert_eq!(text.matches("off weight 0").count(), 2, "{text}");
     assert!(text.contains("# track.priority: one number"), "{text}");
 }
+
+#[test]
+fn more_than_five_directors_behave_differently() {
+    let differs = |count: u8| {
+        let source = |number: u8| {
+            let text = format!(
+                "vrrp_instance web {{\n interface eth0\n virtual_router_id 51\n priority {}\n \
+                 virtual_ipaddress {{\n 192.0.2.100\n }}\n}}\n",
+                100 + number
+            );
+            director_source(Some(&format!("d{number}")), &format!("d{number}.conf"), &text)
+        };
+        let sources: Vec<Source> = (1..=count).map(source).collect();
+        import(&sources, &NoIncludes, None, &sample_settings(None)).report.differs
+    };
+    assert_eq!([5, 6].map(differs), [false, true]);
+}
