@@ -20,7 +20,7 @@ const SERIALIZED_MESSAGES: &str = "\
     RemoveNodeResponse ProbeServiceResponse ProbedHop ProbedPath RestoreIpvsResponse Revision RotateAuthorityResponse \
     Rotation RoutedStatus ServiceStatus ServiceTraffic SetOverrideResponse SorryStatus Stall StatusResponse Summary \
     Token TraceResponse TraceStep TracedNode TrackedItem Traffic Trial VipStatus WhoAmIResponse PoolServer \
-    FoundService VipTrial RollBackPendingResponse";
+    FoundService VipTrial RollBackPendingResponse DeclareNodeDownResponse";
 
 /// Serde attributes, each with the fields that it applies to.
 const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
@@ -53,7 +53,7 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
     ),
     (
         r#"skip_serializing_if = "std::ops::Not::not""#,
-        "Event.uncommitted ExplainResponse.source_nat",
+        "NodeStatus.may_declare_down Event.uncommitted ExplainResponse.source_nat",
     ),
     (
         r#"serialize_with = "crate::or_default""#,

@@ -24,6 +24,7 @@ mod handler_state;
 mod ipvs;
 mod large_requests;
 mod live_directors;
+mod node_down;
 mod operator_certificates;
 mod overrides;
 pub mod peer_service;

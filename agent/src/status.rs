@@ -99,7 +99,11 @@ fn fleet_status_at(
         pending_checks: count_unchecked_real_servers(view, &pools, state, raft, responses),
         ..service_status(view, &facts)
     };
+    let sign_of_life = |id: NodeId| liveness_evidence(&impact.fleet_view, responses, id);
     let to_node_status = |member: &Member| v1::NodeStatus {
+        may_declare_down: sole_voter::may_declare_down(state, raft, member.id)
+            && responses.get(&member.id).is_none_or(Result::is_err)
+            && sign_of_life(member.id).is_none(),
         stop_outage: Some(
             expired_certificates::restart_obstacle(state, raft, responses, member.id)
                 .or_else(|| impact.outage_reason(member.id, Loss::Stop))
@@ -107,9 +111,7 @@ fn fleet_status_at(
                 .unwrap_or_default(),
         ),
         stop_warning: stop_warning(state, raft, member).unwrap_or_default(),
-        sign_of_life: liveness_evidence(&impact.fleet_view, responses, member.id)
-            .unwrap_or_default()
-            .to_owned(),
+        sign_of_life: sign_of_life(member.id).unwrap_or_default().to_owned(),
         failure_outage: impact.outage_reason(member.id, Loss::Crash).unwrap_or_default(),
         ..member_status(member, raft, responses.get(&member.id))
     };

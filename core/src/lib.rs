@@ -37,6 +37,8 @@ pub mod kernel_planner;
 pub mod lease;
 pub mod membership;
 pub mod model;
+#[doc(hidden)]
+pub mod node_down;
 pub mod notify;
 pub mod packet;
 pub mod peer_identity;

@@ -119,6 +119,9 @@ pub enum Feature {
     /// `probe: false` under `no_quorum: auto` and `vrrp-fallback`.
     #[doc(hidden)]
     UnprobedFallback,
+    /// `lvsctl node down`, and its declaration in the log store.
+    #[doc(hidden)]
+    NodeDown,
 }
 
 impl Feature {
@@ -187,7 +190,8 @@ impl Feature {
             Self::RouterKeys
             | Self::TrialEvents
             | Self::SlowStartAfterMaintenance
-            | Self::UnprobedFallback => 10,
+            | Self::UnprobedFallback
+            | Self::NodeDown => 10,
         }
     }
 
@@ -243,6 +247,7 @@ impl Feature {
             Self::UnprobedFallback => {
                 "probe: false in a pair, for networks that answer every ARP request"
             }
+            Self::NodeDown => "lvsctl node down, to change a pair while one director is down",
             Self::RouterKeys => {
                 "VIPs that keep their prefix, adverts on another link, and routes with onlink"
             }

@@ -28,7 +28,9 @@ pub(crate) async fn explain(failure: Failure, options: &Options) -> Failure {
 
 /// Returns `None` unless so many voters are unreachable that the others have no majority.
 fn describe(status: &StatusResponse) -> Option<Failure> {
-    let is_voter = |node: &&NodeStatus| node.raft_role() != Some(RaftRole::Learner);
+    // A sole voter that awaits its partner's consent depends on that partner as on a voter.
+    let is_voter =
+        |node: &&NodeStatus| node.raft_role() != Some(RaftRole::Learner) || node.may_declare_down;
     let (present, missing): (Vec<&NodeStatus>, Vec<&NodeStatus>) =
         status.nodes.iter().filter(is_voter).partition(|node| node.reachable);
     if status.quorum || missing.is_empty() || present.len() > missing.len() {
@@ -41,6 +43,7 @@ fn describe(status: &StatusResponse) -> Option<Failure> {
             "{names} still {}, so check the network and the firewall. Do not remove it.",
             node.sign_of_life
         ),
+        ([node], [survivor]) if node.may_declare_down => node_down_hint(&names, &survivor.name),
         ([_], [survivor]) => pair_hint(&names, &survivor.name),
         // The survivor gave up its vote when it was stopped, and the other node went on alone.
         ([_], []) if status.nodes.len() == 2 => format!(
@@ -59,6 +62,16 @@ fn describe(status: &StatusResponse) -> Option<Failure> {
         details: what_still_works(status),
         ..Failure::no_quorum(&message).with_hint(hint)
     })
+}
+
+fn node_down_hint(missing: &str, survivor: &str) -> String {
+    format!(
+        "normally, wait for {missing}: changes work again as soon as it is back.\n  \
+         If you cannot wait, make sure that {missing} is powered off, and run this on {survivor}:\n    \
+         lvsctl node down {missing}\n  \
+         When {missing} returns, it catches up and becomes the standby.\n  \
+         If {missing} is gone for good, see docs/recovery.md."
+    )
 }
 
 fn pair_hint(missing: &str, survivor: &str) -> String {
@@ -151,7 +164,9 @@ mod tests {
 
     #[test]
     fn refusal_in_a_pair_is_as_the_guide_shows() {
-        let text = rendered(&status_with_reachable(&[false, true]));
+        let mut status = status_with_reachable(&[false, true]);
+        status.nodes[0].may_declare_down = true;
+        let text = rendered(&status);
         assert!(include_str!("../../docs/guides/floating-ip.md").contains(&text), "{text}");
     }
 

@@ -5,6 +5,7 @@ mod differences;
 mod disasters;
 mod init;
 mod members;
+mod node_down;
 mod rejoin;
 mod removed;
 mod sole_voter;

@@ -15,6 +15,7 @@
 //! [`liveness`] checks lasting faults of machines, disks and two client networks under each `no_quorum` policy.
 //! [`restores`] covers pairs with clean stops and restored disks, and [`pairs`] covers every pair of faults, also with
 //! named failover sets.
+//! [`world::node_down`] covers pairs in which one or both directors declare the other down.
 //! [`false_alarms`] covers pauses and short link failures, as a client with an ARP cache sees them.
 //! [`world::holders`] covers all timing profiles, and other hosts on the segment.
 //! [`confirmations`] covers the faults that the successor confirms, and those that it must not.
@@ -376,6 +377,23 @@ fn a_pair_with_a_restored_disk_has_one_holder_and_one_history() {
         reported += usize::from(ending == restores::RunOutcome::RestoreReported);
     }
     println!("seeds {seeds:?}: {reported} ended with a reported fault, the others serving");
+}
+
+#[test]
+fn node_down_loses_no_change_unless_both_ran_it_and_then_the_fork_is_reported() {
+    let (seeds, trace) = selected_seeds();
+    let (mut runs, mut commands, mut forks) = (0, 0, 0);
+    for seed in seeds.take(1000) {
+        let is_careful = seed % 2 == 0;
+        let outcome =
+            world::node_down::run(RunConfig { trace, ..default_config(seed) }, is_careful)
+                .unwrap_or_else(|violation| panic!("LVSMESH_SEED={seed}: {violation}"));
+        runs += 1;
+        commands += outcome.accepted_commands;
+        forks += u64::from(outcome.is_forked);
+    }
+    println!("{runs} runs: {commands} commands accepted, {forks} forks reported");
+    assert!(trace || (commands > runs && forks > runs / 10), "too little happens");
 }
 
 #[test]

@@ -11,6 +11,7 @@ pub(crate) mod holders;
 mod hosts;
 pub(crate) mod liveness;
 mod moves;
+pub(crate) mod node_down;
 mod operations_and_faults;
 pub(crate) mod operator_reports;
 pub(crate) mod pairs;
@@ -255,6 +256,7 @@ pub(crate) struct World {
     named_sets: Option<sets::NamedSets>,
     /// Set only in runs with clean stops and restored disks.
     pair_state: Option<restores::PairState>,
+    fork: node_down::Fork,
     reads_without_lease: bool,
     /// Whether a clock has stood still, against which a lease cannot protect (ADR 0002).
     has_clock_stopped: bool,
@@ -350,6 +352,7 @@ impl World {
             liveness_state: None,
             named_sets: None,
             pair_state: None,
+            fork: node_down::Fork::default(),
             reads_without_lease: config.reads_without_lease,
             has_clock_stopped: false,
             trace: config.trace,
@@ -393,7 +396,8 @@ impl World {
             let event = self.events.remove(&sequence).expect("every queued event is kept");
             self.summary.events += 1;
             self.handle_event(event)?;
-            self.check_invariants()?;
+            let checked = self.check_invariants();
+            self.fork.excuse(checked)?;
         }
         self.now = end;
         Ok(())

@@ -153,14 +153,15 @@ pub const RPCS: [Rpc; 74] = [
 
 /// Continues [`RPCS`], whose length is part of its released type.
 #[rustfmt::skip]
-const NEWER_RPCS: [Rpc; 4] = [
+const NEWER_RPCS: [Rpc; 5] = [
+    Rpc { path: "/lvsmesh.v1.Control/DeclareNodeDown",         access: Role(Admin),         span: Some("api.node_down") },
     Rpc { path: "/lvsmesh.internal.v1.Peer/PreviewDetails",    access: Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/TryChange",         access: DirectorOrLeader,    span: None },
     Rpc { path: "/lvsmesh.v1.Control/RollBackPending",         access: Role(Editor),        span: Some("api.roll_back_pending") },
     Rpc { path: "/lvsmesh.internal.v1.Peer/LastChecks",        access: Member,              span: None },
 ];
 
-fn all_rpcs() -> impl Iterator<Item = Rpc> {
+fn all_rpcs() -> impl Iterator<Item = Rpc> + Clone {
     RPCS.into_iter().chain(NEWER_RPCS)
 }
 

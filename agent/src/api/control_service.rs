@@ -13,8 +13,8 @@ use super::handler_state::Handles;
 use super::remove_node::Removal;
 use super::{
     apply, backup, ca, change_trace, confirm_change, diagnostics, drain, events, explain_weights,
-    failover, ipvs, operator_certificates, overrides, plan, push_pool_members, read_desired_state,
-    remove_node, tokens, upgrade,
+    failover, ipvs, node_down, operator_certificates, overrides, plan, push_pool_members,
+    read_desired_state, remove_node, tokens, upgrade,
 };
 use crate::fleet::leader_forwarding::CallContext;
 use crate::status::watch_limit::WatchLimit;
@@ -263,6 +263,15 @@ impl Control for ControlService {
         request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
         Ok(Response::new(remove_node::force_remove_node(&self.handles.handover, request).await?))
+    }
+
+    async fn declare_node_down(
+        &self,
+        request: Request<v1::DeclareNodeDownRequest>,
+    ) -> Result<Response<v1::DeclareNodeDownResponse>, Status> {
+        Ok(Response::new(
+            node_down::declare_node_down(&self.handles.handover.fleet, request).await?,
+        ))
     }
 
     async fn list_ipvs(

@@ -49,6 +49,7 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
         Feature::RouterKeys,
         Feature::TrialEvents,
         Feature::UnprobedFallback,
+        Feature::NodeDown,
     ]);
     let pending = features.filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {

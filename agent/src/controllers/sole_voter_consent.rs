@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Code;
 
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::node_faults::restored_disk_message;
+use crate::fleet::node_faults::{lead_alone_command, restored_disk_message};
 use crate::transport::channels::one_line;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -63,12 +63,16 @@ async fn request_consent(
     let response =
         timeout(fleet.timeouts.answer, call_consent_rpc(fleet, director, last_position)).await;
     match response.unwrap_or_else(|_| Err("no response".to_owned())) {
-        Ok(ConsentResponse { ahead: true, .. }) => Err(restored_disk_message(own_name, other_name)),
         Ok(ConsentResponse { objection, .. }) if objection.is_empty() => Ok(()),
+        Ok(_) if fleet.raft.status.borrow().is_forked => {
+            Err(format!("{own_name} leaves the leadership to {other_name}, and accepts no changes"))
+        }
+        Ok(ConsentResponse { ahead: true, .. }) => Err(restored_disk_message(own_name, other_name)),
         Ok(ConsentResponse { objection, .. }) => Err(format!("{waiting}: {objection}")),
         Err(error) => Err(format!(
             "{waiting} ({error}); start {other_name}, or make sure that it is powered off and run \
-             `lvsctl node remove {other_name} --force` on {own_name}"
+             `{}` on {own_name}",
+            lead_alone_command(&fleet.applied_state(), other_name)
         )),
     }
 }

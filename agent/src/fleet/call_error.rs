@@ -74,6 +74,9 @@ pub enum CallError {
     /// The node to be removed is the holder, and no successor could serve the VIPs.
     #[error("removing {name} would cause an outage: {reason}")]
     Indispensable { name: String, reason: String },
+    #[doc(hidden)]
+    #[error("{name} cannot be declared down: {reason}")]
+    NotDeclaredDown { name: String, reason: String },
     /// A node tried to undo an operator's drain of its real server.
     #[error("{what} was {drain}")]
     DrainedByOthers {
@@ -340,6 +343,7 @@ impl CallError {
             | Self::Needed { .. }
             | Self::LastDirector { .. }
             | Self::Indispensable { .. }
+            | Self::NotDeclaredDown { .. }
             | Self::TooNew { .. }
             | Self::Outdated { .. }
             | Self::NobodyFit { .. }
@@ -418,6 +422,10 @@ impl CallError {
             ),
             Self::Outdated { .. } => Some("install the same version as on the fleet's nodes; `lvsctl version` shows it".to_owned()),
             Self::LastDirector { .. } => Some("first undrain another director, add one to the group, or delete the group; nothing was changed".to_owned()),
+            Self::NotDeclaredDown { .. } => Some(
+                "nothing was changed. `lvsctl status` shows which nodes are running; if one is gone for good, see \
+                 docs/recovery.md".to_owned(),
+            ),
             Self::Indispensable { .. } => Some(
                 "repair the standby, unless its state is intended, or use --force; nothing was changed".to_owned(),
             ),
@@ -560,6 +568,7 @@ impl CallError {
             | Self::Needed { .. }
             | Self::LastDirector { .. }
             | Self::Indispensable { .. }
+            | Self::NotDeclaredDown { .. }
             | Self::TooNew { .. }
             | Self::Outdated { .. }
             | Self::NobodyFit { .. }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
 use tokio::sync::watch;
 
 #[derive(Clone, Debug)]
@@ -45,6 +47,16 @@ pub(crate) fn restored_disk_message(node: &str, other: &str) -> String {
         "the Raft log of {node} is older than that of {other}, so its disk was probably restored; if no leader is \
          elected, stop the agent on {node}, run `lvsctl node remove {node} --force` on {other}, and rejoin {node}"
     )
+}
+
+/// Returns the command with which an admin lets a sole voter lead without the consent of `partner`.
+pub(crate) fn lead_alone_command(state: &State, partner: &str) -> String {
+    let is_pair = state.members().filter(|it| it.is_director()).count() == 2;
+    if is_pair && state.allows(Feature::NodeDown) {
+        format!("lvsctl node down {partner}")
+    } else {
+        format!("lvsctl node remove {partner} --force")
+    }
 }
 
 impl NodeFaults {

@@ -484,10 +484,15 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 DirectWrite::Sync => {
                     self.node.sync().map(|()| self.node.store().has_room().then(Vec::new))
                 }
-                DirectWrite::Exclude(_) | DirectWrite::ForceSoleVoter(_) if self.retired => {
+                DirectWrite::Exclude(_)
+                | DirectWrite::ForceSoleVoter(_)
+                | DirectWrite::DeclareDown(_)
+                    if self.retired =>
+                {
                     Ok(None)
                 }
                 DirectWrite::ForceSoleVoter(peer) => self.node.force_sole_voter(peer),
+                DirectWrite::DeclareDown(partner) => self.node.declare_down(partner),
                 DirectWrite::Exclude(peer) => self.node.exclude(peer),
             })?;
             let done = effects.is_some();

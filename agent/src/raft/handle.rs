@@ -165,6 +165,11 @@ impl RaftHandle {
         self.request_direct_write(DirectWrite::ForceSoleVoter(peer)).await
     }
 
+    /// Makes this node the only voter until `partner` returns. Returns whether it did.
+    pub(crate) async fn declare_down(&self, partner: NodeId) -> bool {
+        self.request_direct_write(DirectWrite::DeclareDown(partner)).await
+    }
+
     /// Returns the term and index of the last log entry, or `None` if the Raft thread does not reply.
     pub(crate) async fn last_log_position(&self) -> Option<LogPosition> {
         self.query_raft_thread(Job::GetLastLogPosition).await

@@ -71,6 +71,7 @@ pub(super) enum DirectWrite {
     Sync,
     Exclude(NodeId),
     ForceSoleVoter(NodeId),
+    DeclareDown(NodeId),
 }
 
 /// The sending half of the Raft thread's job queue.

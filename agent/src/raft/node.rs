@@ -27,6 +27,7 @@ mod idle;
 mod inputs_and_effects;
 mod logging;
 mod message_kind;
+mod node_down;
 mod pending_proposals;
 mod replay;
 mod slow_vote_handling;
@@ -55,6 +56,7 @@ use early_send::EarlySend;
 pub use inputs_and_effects::{Committed, NodeEffect, NodeInput, Refusal, TICK_MS};
 pub(crate) use message_kind::has_leader_message;
 use message_kind::{is_from_leader, is_peer_message, is_vote_request};
+use node_down::PartnerDown;
 use pending_proposals::{PendingProposals, ProposalKind};
 use vote_withholding::{GatedStep, VoteGate, VotePermission};
 
@@ -125,6 +127,10 @@ pub struct Node<S: LogStore> {
     other_directors: BTreeSet<NodeId>,
     /// Whether this node may elect itself as the sole voter.
     may_lead_alone: bool,
+    /// Set while an admin has declared the other director of a pair down.
+    partner_down: Option<PartnerDown>,
+    /// The last promotion that this node has proposed as the sole voter.
+    sole_promotion_index: u64,
     /// Whether the agent is shutting down.
     stopping: bool,
     /// Followers that acknowledged entries that this leader lacks, each with the term in which that happened.
@@ -167,6 +173,7 @@ impl<S: LogStore> Node<S> {
             priority,
             ..raft::Config::default()
         };
+        let partner_down = store.declaration().map(PartnerDown::stored);
         let raw = RawNode::new(&config, store, &logging::logger()).map_err(into_store_error)?;
         let mut node = Self {
             raw,
@@ -190,6 +197,8 @@ impl<S: LogStore> Node<S> {
             log_regressed: false,
             other_directors: BTreeSet::new(),
             may_lead_alone: false,
+            partner_down,
+            sole_promotion_index: 0,
             stopping: false,
             followers_ahead: BTreeMap::new(),
             leader_commit: 0,
@@ -361,6 +370,7 @@ impl<S: LogStore> Node<S> {
         // An unknown message type reads as `MsgHup` here, and is rejected as local. `get_msg_type` would panic.
         if message.to != self.id.0
             || !is_peer_message(message.msg_type())
+            || self.intercept_declared_partner(&message)
             || self.should_ignore_message(&message)
         {
             return;
@@ -503,6 +513,11 @@ impl<S: LogStore> Node<S> {
             effects.push(NodeEffect::Refused { request, why: Refusal::NotLeader(leader) });
             return;
         }
+        // An entry that a sole voter commits after a promotion could be missing on a node that already votes.
+        if self.raw.raft.raft_log.applied() < self.sole_promotion_index {
+            effects.push(NodeEffect::Refused { request, why: Refusal::Busy });
+            return;
+        }
         match self.raw.propose(Vec::new(), data) {
             Ok(()) => self.track_proposal(request, ProposalKind::Command),
             Err(_) => effects.push(NodeEffect::Refused { request, why: Refusal::Busy }),
@@ -528,14 +543,23 @@ impl<S: LogStore> Node<S> {
         // raft-rs would let a demoted leader keep leading, and would replace a second pending change with an empty
         // entry.
         let removes_own_vote = id == self.id && kind != ConfChangeType::AddNode;
-        if removes_own_vote || self.raw.raft.has_pending_conf() {
+        let is_promotion = kind == ConfChangeType::AddNode;
+        if removes_own_vote
+            || self.raw.raft.has_pending_conf()
+            || (is_promotion && self.partner_down.is_some())
+        {
             effects.push(refuse(Refusal::Configuration));
             return;
         }
         let change =
             ConfChange { change_type: kind.into(), node_id: id.0, ..ConfChange::default() };
         match self.raw.propose_conf_change(Vec::new(), change) {
-            Ok(()) => self.track_proposal(request, ProposalKind::ConfChange),
+            Ok(()) => {
+                if is_promotion && self.is_sole_voter() {
+                    self.sole_promotion_index = self.position().index;
+                }
+                self.track_proposal(request, ProposalKind::ConfChange);
+            }
             Err(_) => effects.push(refuse(Refusal::Busy)),
         }
     }
@@ -606,9 +630,14 @@ impl<S: LogStore> Node<S> {
     ) -> Result<(), StoreError> {
         while self.raw.has_ready() {
             self.handle_ready(effects, send.as_deref_mut())?;
+            self.advance_declaration()?;
         }
+        // An acknowledgement alone causes no `Ready`.
+        self.advance_declaration()?;
+        // A snapshot would store the configuration without its declaration.
         if let Some((index, data, keep)) = self.pending_snapshot.take()
             && index == self.raw.raft.raft_log.applied()
+            && self.partner_down.is_none_or(|it| it.is_stored)
         {
             self.compact(index, data, keep)?;
             while self.raw.has_ready() {
@@ -684,6 +713,7 @@ impl<S: LogStore> Node<S> {
 
     /// Persists `batch` together with the current hard state and applied index.
     fn persist(&mut self, mut batch: Batch) -> Result<(), StoreError> {
+        self.add_declaration_to(&mut batch);
         batch.hard_state = Some(self.raw.raft.hard_state());
         if batch.snapshot.is_none() {
             batch.applied = Some(self.raw.raft.raft_log.applied());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use lvsmesh_core::membership::{self, Configuration};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::node_down::Survivor;
 use lvsmesh_core::state::State;
 
 /// The replicated state as of the last entry that this node has applied.
@@ -64,6 +65,12 @@ pub struct RaftStatus {
     pub ahead: BTreeSet<NodeId>,
     /// Directors whose consent this sole voter needs before it campaigns.
     pub awaited: BTreeSet<NodeId>,
+    /// The partner that an admin has declared down, until it knows of its demotion.
+    #[doc(hidden)]
+    pub declared_down: Option<NodeId>,
+    /// Whether that partner has led alone too, so that the two logs cannot be merged.
+    #[doc(hidden)]
+    pub is_forked: bool,
 }
 
 impl RaftStatus {
@@ -95,7 +102,17 @@ impl RaftStatus {
         }
     }
 
-    /// Returns the leader's view of the configuration and of each node's replication progress.
+    pub(crate) const fn survivor(&self) -> Survivor<'_> {
+        Survivor {
+            id: self.id,
+            voters: &self.voters,
+            learners: &self.learners,
+            awaited: &self.awaited,
+        }
+    }
+
+    /// Returns the leader's view of the configuration and of each node's replication progress. While the partner is
+    /// declared down, no learner counts as active, so that none is promoted.
     #[must_use]
     pub fn configuration(&self) -> Configuration<'_> {
         Configuration {
@@ -103,7 +120,7 @@ impl RaftStatus {
             learners: &self.learners,
             leader: self.id,
             matched: &self.matched,
-            heard: &self.heard,
+            heard: if self.declared_down.is_some() { &self.voters } else { &self.heard },
             commit: self.commit,
         }
     }

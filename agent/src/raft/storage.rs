@@ -23,6 +23,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::node_down::Declaration;
 use raft::Storage;
 use raft::eraftpb::{ConfState, Entry, Snapshot};
 
@@ -51,6 +52,9 @@ pub struct Batch {
     pub applied: Option<u64>,
     /// The configuration as of `applied`.
     pub conf_state: Option<ConfState>,
+    /// Stores or, with `Some(None)`, deletes the declaration that the partner is down.
+    #[doc(hidden)]
+    pub declaration: Option<Option<Declaration>>,
 }
 
 /// Stable storage for the Raft log and Raft's other persistent state.
@@ -66,6 +70,12 @@ pub trait LogStore: Storage {
 
     /// Returns the stored applied index.
     fn applied(&self) -> u64;
+
+    /// Returns the stored declaration that the partner is down.
+    #[doc(hidden)]
+    fn declaration(&self) -> Option<Declaration> {
+        None
+    }
 
     /// Initializes an empty store for node `id`. A fleet's first node starts from `initial_snapshot`. Any other node's
     /// log is empty until the leader sends a snapshot; its `initial_snapshot` has index 0, no configuration, and only

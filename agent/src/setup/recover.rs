@@ -330,6 +330,7 @@ pub async fn force_new_fleet(
     store.write(&Batch {
         snapshot: Some(snapshot),
         hard_state: Some(HardState { term, vote: 0, commit: index }),
+        declaration: Some(None),
         ..Batch::default()
     })?;
     if old_address != config.advertise.grpc {

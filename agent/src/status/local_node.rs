@@ -134,7 +134,8 @@ impl LocalStatus for LocalNode {
             self.listening_sockets.missing_listeners(&applied, self.identity.id);
         let missing_listeners: Vec<String> =
             missing_listeners.iter().map(format_listen_address).collect();
-        let faults = [self.observer.faults.messages(), report.faults.clone()].concat();
+        let fork = Vec::from_iter(super::sole_voter::fork_fault(&applied, &status));
+        let faults = [fork, self.observer.faults.messages(), report.faults.clone()].concat();
         let ineligible = self.ineligible_reason(&applied, &report, &SetName::DEFAULT);
         let lagging = self.observer.failover_state.borrow().is_raft_log_lagging;
         let reporting =

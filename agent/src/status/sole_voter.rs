@@ -2,11 +2,12 @@
 
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1::NodeStatus;
 
-use crate::fleet::node_faults::restored_disk_message;
+use crate::fleet::node_faults::{lead_alone_command, restored_disk_message};
 use crate::fleet::node_status::NodeResponses;
 use crate::raft::RaftStatus;
 
@@ -18,10 +19,27 @@ fn remaining_voter<'a>(state: &'a State, raft: &RaftStatus, director: &Member) -
         .then_some(survivor.name.as_str())
 }
 
-fn sole_voter_reboot_warning(stopped: &str, survivor: &str) -> String {
+/// Whether the answering node would accept `lvsctl node down` for `partner`, if that node is silent.
+pub(super) fn may_declare_down(state: &State, raft: &RaftStatus, partner: NodeId) -> bool {
+    state.allows(Feature::NodeDown) && raft.survivor().obstacle(partner).is_none()
+}
+
+/// Returns the fault of a director that has found that its partner has led alone too.
+pub(super) fn fork_fault(state: &State, raft: &RaftStatus) -> Option<String> {
+    let partner = &state.member(raft.declared_down.filter(|_| raft.is_forked)?)?.name;
+    let own = &state.member(raft.id)?.name;
+    let (leader, other) = if raft.leading { (own, partner) } else { (partner, own) };
+    Some(format!(
+        "the pair has forked, because `lvsctl node down` ran on both directors: {leader} leads, and does not have the \
+         changes made on {other}; save the output of `lvsctl get` on {other}, and then rejoin {other} with \
+         `lvs-agent join --replace`"
+    ))
+}
+
+fn sole_voter_reboot_warning(state: &State, stopped: &str, survivor: &str) -> String {
     format!(
-        "if {survivor} is rebooted meanwhile, it stays down until {stopped} is back or you run \
-         `lvsctl node remove {stopped} --force` on it"
+        "if {survivor} is rebooted meanwhile, it stays down until {stopped} is back or you run `{}` on it",
+        lead_alone_command(state, stopped)
     )
 }
 
@@ -34,7 +52,7 @@ pub(super) fn stop_warning(state: &State, raft: &RaftStatus, member: &Member) ->
     gives_up_vote.then(|| {
         format!(
             "{survivor} is the only voter while {name} is stopped; {}",
-            sole_voter_reboot_warning(name, survivor)
+            sole_voter_reboot_warning(state, name, survivor)
         )
     })
 }
@@ -55,18 +73,24 @@ pub(super) fn demotion_warning(
     }
     let survivor = remaining_voter(state, raft, member)
         .filter(|_| raft.learners.contains(&member.id) && raft.awaited.is_empty())?;
+    if raft.declared_down == Some(member.id) {
+        return Some(format!(
+            "director {name} was declared down, and regains its Raft vote when it returns; until then, no other node \
+             gets a vote, and {survivor} needs `lvsctl node down {name}` again after a reboot"
+        ));
+    }
     if raft.leading && raft.matched.get(&member.id).is_none_or(|index| *index == 0) {
         return Some(format!(
             "director {name} has no Raft vote until {survivor} reaches it at TCP {}; it cannot take over while \
              {survivor} is down; {}",
             member.grpc,
-            sole_voter_reboot_warning(name, survivor)
+            sole_voter_reboot_warning(state, name, survivor)
         ));
     }
     Some(format!(
         "director {name} gave up its Raft vote when its agent stopped, and regains it on restart; \
          it cannot take over while {survivor} is down; {}",
-        sole_voter_reboot_warning(name, survivor)
+        sole_voter_reboot_warning(state, name, survivor)
     ))
 }
 

@@ -32,7 +32,7 @@ const ACCESS_TABLE: &str = "
     director witness server: OpenPage GetUpgrade
     director: Drain DrainDirector SetOverride Failover ZeroIpvs Apply ApplyOnTrial Confirm RestoreIpvs SyncPool
     director: RollBackPending
-    director: RemoveNode ForceRemoveNode SaveSnapshot CreateToken ListTokens RevokeToken RotateAuthority
+    director: RemoveNode ForceRemoveNode DeclareNodeDown SaveSnapshot CreateToken ListTokens RevokeToken RotateAuthority
     director: CreateOperator ListOperators RevokeOperator FinalizeUpgrade";
 
 /// Sends a message that cannot be decoded, so that an authorized call has no effect.

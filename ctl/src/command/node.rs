@@ -14,7 +14,7 @@ use crate::options::Options;
 use crate::output::{Format, Outcome, format_output};
 use crate::render::{self, node_description};
 
-/// List, describe or remove nodes.
+/// List, describe or remove nodes, or declare one down.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Node {
     /// List the nodes of the fleet.
@@ -34,6 +34,19 @@ pub(crate) enum Node {
         /// The node.
         #[arg(add = Names::Nodes)]
         name: String,
+    },
+    /// Let the survivor of a pair accept changes until the other director returns.
+    ///
+    /// Run it on the survivor, after making sure that the other director is powered off or its agent is stopped. That
+    /// director catches up and becomes the standby when it returns. Never run it on both directors.
+    Down {
+        /// The director that is down.
+        #[arg(add = Names::Nodes)]
+        name: String,
+
+        /// Do not ask for confirmation.
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Permanently remove a node from the fleet.
     Remove {
@@ -61,6 +74,9 @@ impl Node {
             }
             Self::CanStop { name } => {
                 check_can_stop(&options.client()?, options.format(), &name).await
+            }
+            Self::Down { name, yes } => {
+                declare_down(&options.client()?, options.format(), name, yes).await
             }
             Self::Remove { name, yes, force } => {
                 remove_node(&options.client()?, options.format(), name, yes, force).await
@@ -120,6 +136,45 @@ async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<O
     } else {
         Exit::Degraded
     }))
+}
+
+async fn declare_down(
+    client: &Client,
+    format: Format,
+    name: String,
+    yes: bool,
+) -> Result<Outcome, Failure> {
+    if !yes {
+        let status = fetch_status(client).await?;
+        find_node(&status, &name)?;
+        if !confirm_down(&name, &status.answered_by)? {
+            return Err(Failure::new(Exit::Failed, format!("node `{name}` was not declared down")));
+        }
+    }
+    let request = v1::DeclareNodeDownRequest { name: name.clone() };
+    // A retry could reach the other side of a partition.
+    let response = client
+        .call_mutating(Retry::Never, request, async |control, request| {
+            control.declare_node_down(request).await
+        })
+        .await?;
+    let survivor = &response.survivor;
+    let json = DownJson { name: &name, answer: &response };
+    let text = format_output(format, &json, || match response.unchanged {
+        true => format!("{survivor} is the only voter, and already accepts changes\n"),
+        false => format!("{survivor} accepts changes alone; {name} catches up when it returns\n"),
+    })?;
+    Ok(Outcome::success(text))
+}
+
+fn confirm_down(name: &str, survivor: &str) -> Result<bool, Failure> {
+    prompt::confirm(
+        &format!("declaring node `{name}` down is safe only if it is not running"),
+        &format!(
+            "{survivor} will accept changes without {name}. If somebody does the same on {name}, the changes of one \
+             of them are lost.\nIs {name} powered off, or its agent stopped? [y/N] "
+        ),
+    )
 }
 
 async fn remove_node(
@@ -207,6 +262,13 @@ struct CanStopJson<'a> {
     name: &'a str,
     can_stop: bool,
     reason: &'a str,
+}
+
+#[derive(Debug, Serialize)]
+struct DownJson<'a> {
+    name: &'a str,
+    #[serde(flatten)]
+    answer: &'a v1::DeclareNodeDownResponse,
 }
 
 #[derive(Debug, Serialize)]

@@ -641,6 +641,16 @@ impl Control for MockAgent {
         Err(Status::unimplemented("it has feature level 3"))
     }
 
+    async fn declare_node_down(
+        &self,
+        request: Request<v1::DeclareNodeDownRequest>,
+    ) -> Result<Response<v1::DeclareNodeDownResponse>, Status> {
+        if self.populates_all_fields() {
+            return self.respond(request, v1::DeclareNodeDownResponse::default()).await;
+        }
+        Err(Status::unimplemented("it has feature level 3"))
+    }
+
     async fn finalize_upgrade(
         &self,
         request: Request<v1::FinalizeUpgradeRequest>,

@@ -25,8 +25,7 @@ fn survivor_shows_the_failover_and_the_guides_steps_lose_no_request() {
     let mut site = Site::boot_nodes(&[LVS_1, LVS_2]);
     let _servers = [A, B].map(|name| WebServer::start(site.lab.node(name), 81));
     site.run_commands(&untracked_pair_commands().concat());
-    let [transcripts, steps] =
-        ["text", "sh"].map(|language| guide_code_blocks("## When one machine is down", language));
+    let transcripts = guide_code_blocks("## When one machine is down", "text");
     let (interval, timeout) = (Duration::from_millis(10), Duration::from_secs(3));
     let client = HttpClient::start(site.lab.node(CLIENT.0), (VIP, 81).into(), interval, timeout);
     let wait_until_served_by = |name: &str| {
@@ -63,8 +62,7 @@ fn survivor_shows_the_failover_and_the_guides_steps_lose_no_request() {
         }
         site.lab.plug(A);
     });
-    site.machine(A).retry_until_ok("journalctl -u lvs-agent | grep 'not a fleet member'");
-    site.run_commands(&steps[0]);
+    site.machine(A).retry_until_ok("lvsctl get | grep 192.168.3.110");
     let survivor = site.machine(B);
     survivor.retry_until_ok("lvsctl node can-stop lvs-2");
     assert_eq!(replay(&site, &transcripts[2]), transcripts[2]);

@@ -106,7 +106,7 @@ fn sole_voter_leads_after_a_restart_but_needs_forced_peer_removal_after_a_reboot
 
     shut_down(&mut cluster, DIRECTOR_1);
     cluster.start(DIRECTOR_1);
-    wait_for_status_error(&cluster, DIRECTOR_1, "`lvsctl node remove lvs-2 --force` on lvs-1");
+    wait_for_status_error(&cluster, DIRECTOR_1, "`lvsctl node down lvs-2` on lvs-1");
     assert_does_not_lead(&cluster, DIRECTOR_1);
     force_removal(&cluster, DIRECTOR_1, DIRECTOR_2);
     wait_until_serving(&cluster, &clients, DIRECTOR_1);

@@ -21,7 +21,7 @@ const STEP_COUNT: usize = 40;
 const POLL_INTERVAL: Time = 20 * MS;
 
 /// Longer than the 5 s after which a lost snapshot is sent again.
-const CONVERGENCE_TIME: Time = 7_000 * MS;
+pub(super) const CONVERGENCE_TIME: Time = 7_000 * MS;
 
 #[derive(Default)]
 pub(super) struct PairState {
@@ -86,11 +86,11 @@ fn run_with_pair_state(
 }
 
 impl World {
-    fn pair_state_mut(&mut self) -> &mut PairState {
+    pub(super) fn pair_state_mut(&mut self) -> &mut PairState {
         self.pair_state.as_mut().expect("this is a run of a pair")
     }
 
-    fn raft_status_if_running(&self, node: usize) -> Option<RaftStatus> {
+    pub(super) fn raft_status_if_running(&self, node: usize) -> Option<RaftStatus> {
         self.machines[node].agent.as_ref().map(|agent| agent.raft.view().clone())
     }
 
@@ -168,7 +168,8 @@ impl World {
         self.end_fault(cut)
     }
 
-    fn run_pair(&mut self, scenario: Scenario) -> Result<RunOutcome, Violation> {
+    /// Writes the logs of a pair whose agents have not started yet.
+    pub(super) fn install_pair(&mut self) {
         let disks = [0, 1].map(|node| self.machines[node].disk.clone());
         fleet::write_initial_logs(
             &disks,
@@ -178,6 +179,10 @@ impl World {
         self.machines
             .iter_mut()
             .for_each(|machine| machine.lease_timing = Profile::Default.timing());
+    }
+
+    fn run_pair(&mut self, scenario: Scenario) -> Result<RunOutcome, Violation> {
+        self.install_pair();
         match scenario {
             Scenario::Random => self.run_random_steps()?,
             Scenario::TwoSoleVoters | Scenario::ImageAheadOfPeer => {
@@ -205,7 +210,7 @@ impl World {
         }
     }
 
-    fn start_agent_if_stopped(&mut self, node: usize) -> Result<(), Violation> {
+    pub(super) fn start_agent_if_stopped(&mut self, node: usize) -> Result<(), Violation> {
         if self.machines[node].agent.is_some()
             || (self.pair_state_mut().log_regressed && node == self.pair_state_mut().victim)
         {
@@ -233,7 +238,7 @@ impl World {
         self.handle_raft_effects(node, effects)
     }
 
-    fn power_off(&mut self, node: usize) {
+    pub(super) fn power_off(&mut self, node: usize) {
         self.trace_event(node, || "powered off".to_owned());
         self.kill_agent(node);
         self.machines[node].cut_power(self.rng.in_range(1_000 * MS..50_000 * MS));
@@ -263,7 +268,7 @@ impl World {
     }
 
     /// Hands over the VIPs and gives up the node's vote. The stop may be interrupted at any point.
-    fn stop_cleanly(&mut self, node: usize) -> Result<(), Violation> {
+    pub(super) fn stop_cleanly(&mut self, node: usize) -> Result<(), Violation> {
         self.trace_event(node, || "stopping".to_owned());
         let (id, other) = (self.machines[node].id, self.machines[1 - node].id);
         self.machines[node].agent.as_mut().expect("it runs").raft.stop_campaigning();
@@ -287,7 +292,11 @@ impl World {
     }
 
     /// Runs the membership and consent controllers for `duration`. With `with_changes`, also proposes random changes.
-    fn run_controllers_for(&mut self, duration: Time, with_changes: bool) -> Result<(), Violation> {
+    pub(super) fn run_controllers_for(
+        &mut self,
+        duration: Time,
+        with_changes: bool,
+    ) -> Result<(), Violation> {
         let end = self.now + duration;
         while self.now < end {
             self.run_until(end.min(self.now + POLL_INTERVAL))?;

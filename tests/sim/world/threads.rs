@@ -276,7 +276,7 @@ impl World {
                 NodeEffect::LeaderHeard => self.queue_lease_input(node, Input::LeaderHeard),
                 NodeEffect::Restore { data, .. } => {
                     agent.restore_snapshot(&data)?;
-                    self.checker.check_restored_state(node, &agent.state)?;
+                    self.fork.excuse(self.checker.check_restored_state(node, &agent.state))?;
                     agent.queue_election_priority(id, has_carrier);
                     self.wake_lease_thread(node);
                 }
@@ -284,14 +284,18 @@ impl World {
                     let applied = agent.apply_entry(committed)?;
                     let (request, outcome) = (applied.request, &applied.outcome);
                     self.clients.on_entry_applied(self.now, request, outcome, &agent.state)?;
-                    self.rollback_checker.check_applied_state(&agent.state)?;
-                    self.checker.check_applied_entry(node, applied, &agent.state)?;
+                    self.fork.excuse(self.rollback_checker.check_applied_state(&agent.state))?;
+                    self.fork.excuse(self.checker.check_applied_entry(
+                        node,
+                        applied,
+                        &agent.state,
+                    ))?;
                     agent.queue_election_priority(id, has_carrier);
                     self.wake_lease_thread(node);
                 }
                 NodeEffect::View(status) => {
                     if status.leading {
-                        self.checker.check_leader(node, status.term)?;
+                        self.fork.excuse(self.checker.check_leader(node, status.term))?;
                     }
                     let before = agent.last_lease_inputs.raft_view;
                     agent.queue_raft_status(&status);

@@ -75,7 +75,7 @@ fn each_role_can_call_only_its_permitted_rpcs() {
         viewer:   ProbeService
         operator: Drain DrainDirector SetOverride Failover ZeroIpvs
         editor:   Apply ApplyOnTrial Confirm RollBackPending RestoreIpvs SyncPool
-        admin:    RemoveNode ForceRemoveNode SaveSnapshot CreateToken ListTokens RevokeToken RotateAuthority CreateOperator ListOperators RevokeOperator FinalizeUpgrade
+        admin:    RemoveNode ForceRemoveNode DeclareNodeDown SaveSnapshot CreateToken ListTokens RevokeToken RotateAuthority CreateOperator ListOperators RevokeOperator FinalizeUpgrade
     ";
     let min_role = |path: &str| {
         if path.starts_with("/grpc.") {
@@ -211,7 +211,7 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
         authorization.authorize_without_identity_headers(status_path, Some(&other), None);
     assert!(matches!(decision, Err(CallError::Stranger { .. })), "{decision:?}");
     // A real server's certificate allows changes to its own machine and non-secret reads.
-    let calls = RPCS.iter().filter(|rpc| !rpc.path.starts_with("/lvsmesh.internal."));
+    let calls = all_rpcs().filter(|rpc| !rpc.path.starts_with("/lvsmesh.internal."));
     let viewer_rpc_count = calls.clone().filter(|rpc| rpc.access == Role(Viewer)).count();
     for role in OperatorRole::ALL {
         let calls = calls.clone();
@@ -222,7 +222,7 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
                 forwarded_as(role),
             )
         };
-        let grants = calls.filter_map(|rpc| decide(rpc).ok()).map(|(_, grant, _)| grant.only);
+        let grants = calls.filter_map(|rpc| decide(&rpc).ok()).map(|(_, grant, _)| grant.only);
         let (own, all): (Vec<_>, Vec<_>) = grants.partition(Option::is_some);
         assert_eq!(
             (all.len(), own.len()),

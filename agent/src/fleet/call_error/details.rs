@@ -141,6 +141,7 @@ fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, S
         CallError::Needed { name, .. }
         | CallError::LastDirector { name, .. }
         | CallError::Indispensable { name, .. }
+        | CallError::NotDeclaredDown { name, .. }
         | CallError::Rejected(Rejection::LastVoter { name }) => ("NODE_NEEDED", node(name)),
         CallError::TooNew { path, node, .. } => {
             ("VERSION_TOO_OLD", vec![("node", node.clone()), ("field", path.clone())])

@@ -15,7 +15,7 @@ use crate::raft::storage::{Batch, LogStore, StoreError};
 
 /// Amount added to the term when a voter is demoted by force. Exceeds the number of elections that this voter can have
 /// held alone, so that no term has two leaders.
-const FORCED_TERM_INCREMENT: u64 = 1000;
+pub(super) const FORCED_TERM_INCREMENT: u64 = 1000;
 
 impl<S: LogStore> Node<S> {
     /// Demotes `peer` to learner if it and this node are the only voters, and returns the effects. Returns `None` if

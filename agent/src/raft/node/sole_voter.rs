@@ -83,7 +83,7 @@ impl<S: LogStore> Node<S> {
         Ok(())
     }
 
-    fn is_sole_voter(&self) -> bool {
+    pub(super) fn is_sole_voter(&self) -> bool {
         self.raw.raft.promotable() && self.raw.raft.prs().is_singleton()
     }
 

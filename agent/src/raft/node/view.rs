@@ -71,6 +71,8 @@ impl<S: LogStore> Node<S> {
             applied: raft.raft_log.applied(),
             fault: None,
             awaited: self.directors_yet_to_consent(),
+            declared_down: self.partner_down.map(|it| it.declaration.partner),
+            is_forked: self.partner_down.is_some_and(|it| it.is_forked),
             ahead: self
                 .followers_ahead
                 .iter()

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::node_down::Declaration;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{RaftState, StorageError};
 
@@ -27,6 +28,8 @@ pub struct LogMetadata {
     pub snapshot_nodes: Vec<u64>,
     /// Terms of the entries after `truncated`, without a gap.
     pub terms: VecDeque<u64>,
+    #[doc(hidden)]
+    pub declaration: Option<Declaration>,
 }
 
 impl LogMetadata {
@@ -111,6 +114,9 @@ impl LogMetadata {
         if let Some(conf_state) = &batch.conf_state {
             self.conf_state = conf_state.clone();
         }
+        if let Some(declaration) = batch.declaration {
+            self.declaration = declaration;
+        }
         if let Err(fault) = self.check() {
             panic!("a write would corrupt the log: {fault}");
         }
@@ -128,6 +134,7 @@ impl LogMetadata {
             snapshot_index: self.snapshot_index,
             snapshot_nodes: Vec::new(),
             terms: VecDeque::new(),
+            declaration: self.declaration,
         }
     }
 

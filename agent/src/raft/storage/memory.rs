@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::node_down::Declaration;
 use raft::eraftpb::{Entry, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
@@ -198,6 +199,10 @@ impl LogStore for MemoryStore {
 
     fn applied(&self) -> u64 {
         self.disk.lock_device().written.metadata.applied
+    }
+
+    fn declaration(&self) -> Option<Declaration> {
+        self.disk.lock_device().written.metadata.declaration
     }
 
     fn install(

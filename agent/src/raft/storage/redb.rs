@@ -8,6 +8,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::node_down::Declaration;
 use lvsmesh_proto::convert;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use prost::Message as _;
@@ -36,6 +37,8 @@ const HARD_STATE_KEY: &[u8] = b"hard_state";
 const CONF_STATE_KEY: &[u8] = b"conf_state";
 const APPLIED_KEY: &[u8] = b"applied";
 const TRUNCATED_KEY: &[u8] = b"truncated";
+/// Present only while the partner is declared down: its ID, and the last shared term.
+const DECLARATION_KEY: &[u8] = b"node_down";
 const SNAPSHOT_KEY: &[u8] = b"snapshot";
 
 /// File format in which the snapshot is in [`META_TABLE`].
@@ -190,6 +193,10 @@ impl LogStore for RedbStore {
 
     fn applied(&self) -> u64 {
         self.metadata.applied
+    }
+
+    fn declaration(&self) -> Option<Declaration> {
+        self.metadata.declaration
     }
 
     fn install(
@@ -396,6 +403,13 @@ fn read_metadata(db: &Database, path: &Path) -> Result<LogMetadata, StoreError> 
         truncated: (parse_u64(TRUNCATED_KEY, index)?, parse_u64(TRUNCATED_KEY, term)?),
         ..LogMetadata::default()
     };
+    if let Some(bytes) = read_meta_value(DECLARATION_KEY)? {
+        let (partner, term) = bytes.split_at_checked(8).ok_or_else(|| missing(DECLARATION_KEY))?;
+        metadata.declaration = Some(Declaration {
+            partner: NodeId(parse_u64(DECLARATION_KEY, partner)?),
+            last_shared_term: parse_u64(DECLARATION_KEY, term)?,
+        });
+    }
     if let Some(bytes) = read_snapshot(db).map_err(read_error)? {
         metadata.note_snapshot(&decode::<Snapshot>(path, "snapshot", &bytes)?);
     }
@@ -469,6 +483,12 @@ fn write_metadata(
     meta_table.insert(CONF_STATE_KEY, metadata.conf_state.encode_to_vec().as_slice())?;
     meta_table.insert(APPLIED_KEY, metadata.applied.to_be_bytes().as_slice())?;
     meta_table.insert(TRUNCATED_KEY, truncated.as_slice())?;
+    if let Some(Declaration { partner, last_shared_term }) = metadata.declaration {
+        let bytes = [partner.0.to_be_bytes(), last_shared_term.to_be_bytes()].concat();
+        meta_table.insert(DECLARATION_KEY, bytes.as_slice())?;
+    } else {
+        meta_table.remove(DECLARATION_KEY)?;
+    }
     Ok(())
 }
 

@@ -73,6 +73,7 @@ suite!(
     second_install_is_rejected,
     joining_node_starts_with_an_empty_log,
     written_data_survives_reopening,
+    declaration_stays_until_it_is_deleted,
     conflicting_entry_truncates_the_log,
     entries_respects_max_size_but_returns_at_least_one,
     terms_are_available_from_one_before_first_index_to_last_index,
@@ -180,6 +181,18 @@ fn written_data_survives_reopening<B: StoreFixture>() {
     assert_eq!(state.conf_state, sample_conf_state(&[1], &[]));
     assert_eq!(store.applied(), 4);
     assert_eq!(store.stored_snapshot().unwrap().unwrap().data, b"start");
+}
+
+fn declaration_stays_until_it_is_deleted<B: StoreFixture>() {
+    let fixture = B::new();
+    drop(populated_store(&fixture));
+    let declared = Some(Declaration { partner: NodeId(2), last_shared_term: 7 });
+    for (declaration, expected) in
+        [(Some(declared), declared), (None, declared), (Some(None), None)]
+    {
+        fixture.open().write(&Batch { declaration, ..Batch::default() }).unwrap();
+        assert_eq!(fixture.open().declaration(), expected);
+    }
 }
 
 fn conflicting_entry_truncates_the_log<B: StoreFixture>() {

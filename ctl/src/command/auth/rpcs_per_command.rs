@@ -62,6 +62,7 @@ pub(super) const ALL_COMMANDS: &[CommandRpcs] = &[
     verb("node list",          &["Status"]),
     verb("node describe",      &["Status"]),
     verb("node can-stop",      &["Status"]),
+    verb("node down",          &["DeclareNodeDown"]),
     verb("node remove",        &["RemoveNode"]),
     verb("token create",       &["CreateToken"]),
     verb("token list",         &["ListTokens"]),
