@@ -47,7 +47,9 @@ impl Group {
         let is_from_member = packet.marked
             && (self.is_learned_source(packet.source)
                 || settings.peers.is_in_use(SenderId::of_source(packet.source)));
-        fails_authentication && !is_from_member && self.has_fleet_certainly_served()
+        // The sender's answers from the same virtual MAC could not be told from the holder's own.
+        let can_confirm = self.vip.virtual_mac().is_none();
+        fails_authentication && can_confirm && !is_from_member && self.has_fleet_certainly_served()
     }
 
     /// Probes for the sender of `advert`, and counts the advert if a recent probe was answered.
@@ -124,12 +126,10 @@ impl Group {
         let (now, settings) = (context.now, context.settings);
         let recent_holder =
             self.routers.last_sign.filter(|sign| self.is_advert_recent(now, sign.seen_at));
-        let is_holders = match settings.peers.owner(SenderId::of_mac(claim.mac)) {
-            Some(director) => {
+        let is_holders =
+            settings.peers.owner(SenderId::of_mac(claim.mac)).is_some_and(|director| {
                 recent_holder.map_or(self.hears_member(now), |sign| sign.holder == director)
-            }
-            None => self.vip.virtual_mac() == Some(claim.mac) && self.hears_member(now),
-        };
+            });
         // A master's announcement may arrive a whole interval before its first advert does.
         let series_began_at = self.unauthenticated.first_at.before(self.vip.vrrp.advert_interval);
         !is_holders && !self.strangers.was_known_before(claim.mac, series_began_at, now)

@@ -142,3 +142,12 @@ fn member_with_the_old_password_keeps_the_standby_waiting() {
         assert_eq!(standby.state(), GroupState::Standby);
     }
 }
+
+#[test]
+fn advert_counts_at_once_for_a_group_with_a_virtual_mac() {
+    let mut vip = Vip { attach: Attach::Responder, ..with_password("secret") };
+    vip.vrrp.virtual_mac = true;
+    let mut holder = holder(Policy::Strict, vip);
+    holder.receive_advert(FOREIGN_ADDRESS, advert_with("other", 250));
+    assert_eq!(holder.state(), GroupState::Yielding);
+}
