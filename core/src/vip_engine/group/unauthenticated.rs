@@ -110,7 +110,8 @@ impl Group {
         let now = context.now;
         let is_awaited =
             self.unauthenticated.last_at.is_some_and(|at| now.since(at) < MATCH_WINDOW);
-        if !is_awaited || !self.may_come_from_sender(claim, context) {
+        // A real server without `arp_announce` sends requests from the VIP, but does not answer for it.
+        if !is_awaited || claim.is_request || !self.may_come_from_sender(claim, context) {
             return;
         }
         self.unauthenticated.confirmed_until = now.after(MATCH_WINDOW);

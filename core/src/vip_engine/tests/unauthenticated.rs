@@ -151,3 +151,12 @@ fn advert_counts_at_once_for_a_group_with_a_virtual_mac() {
     holder.receive_advert(FOREIGN_ADDRESS, advert_with("other", 250));
     assert_eq!(holder.state(), GroupState::Yielding);
 }
+
+#[test]
+fn ordinary_request_from_the_vip_confirms_nothing() {
+    let mut holder = holder(Policy::Strict, with_password("secret"));
+    holder.receive_advert(FOREIGN_ADDRESS, advert_with("other", 250));
+    let request = AddressClaim { address: VIP, mac: [2, 0, 0, 0, 0, 9], is_request: true };
+    holder.send(Input::Packet(ID, Packet::AddressClaim(request)));
+    assert_eq!(holder.state(), GroupState::HoldingWithLease);
+}
