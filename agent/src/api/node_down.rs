@@ -5,6 +5,7 @@ use std::time::Duration;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::node_down::Obstacle;
 use lvsmesh_core::version::Feature;
+use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Request;
@@ -16,6 +17,7 @@ use crate::fleet::removal_detection::query_incarnation;
 
 /// Time for which the call waits until the last adverts and datagrams of a stopped partner no longer count.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
+const MIN_LISTENING_TIME: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) async fn declare_node_down(
@@ -78,6 +80,9 @@ async fn demote_when_silent(
     loop {
         let reason = match sign_of_life(fleet, partner) {
             Some(sign) => format!("it still {sign}, so it is running"),
+            None if !has_listened_long_enough(fleet) => {
+                "this agent has only just started, and may not have heard it yet; try again".to_owned()
+            }
             None if fleet.raft.declare_down(partner.id).await => return Ok(()),
             None => fleet.raft.fault().unwrap_or_else(|| {
                 "it still sends Raft messages, or a change of the voters was under way when it stopped".to_owned()
@@ -96,4 +101,14 @@ fn sign_of_life(fleet: &FleetHandle, partner: &Member) -> Option<&'static str> {
     } else {
         fleet.lease.outlook.borrow().hears_member_in_any_set.then_some("sends VRRP adverts")
     }
+}
+
+/// Whether this agent has run for so long that it would have received an advert.
+fn has_listened_long_enough(fleet: &FleetHandle) -> bool {
+    let state = fleet.applied_state();
+    let timeouts = state.document().held().map(|vip| 3 * vip.vrrp.advert_interval);
+    let started_unix_ms = fleet.local.status().status.map_or(0, |it| it.started_unix_ms);
+    // The clock may have been set back since the start.
+    let uptime = Duration::from_millis(unix_ms().abs_diff(started_unix_ms));
+    uptime >= timeouts.fold(MIN_LISTENING_TIME, Duration::max)
 }

@@ -69,7 +69,7 @@ fn survivor_accepts_changes_and_its_partner_returns_as_the_standby() {
 
 #[test]
 fn lease_datagrams_or_adverts_of_the_partner_refuse_the_command() {
-    let cluster = Cluster::start_fleet("auto", Topology::Pair);
+    let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
     for (ports, sign) in [("tcp dport 7400", "lease datagrams"), ("udp dport 7401", "VRRP adverts")]
     {
         for node in [A, B] {
@@ -78,6 +78,12 @@ fn lease_datagrams_or_adverts_of_the_partner_refuse_the_command() {
         cluster.wait_for_status(B, "the partner is unreachable", |status| !status.quorum);
         assert_refused(&cluster, B, A, &format!("it still sends {sign}"));
     }
+    // An agent that has just started has not heard anything yet.
+    cluster.drop_incoming(B, "iifname != lo ip protocol 112 numgen inc mod 2 == 0");
+    cluster.lab.run_on(B, "ip route add unreachable 10.0.0.101");
+    cluster.kill(B);
+    cluster.start(B);
+    assert_refused(&cluster, B, A, "cannot be declared down");
 }
 
 #[test]

@@ -86,6 +86,7 @@ impl<S: LogStore> Node<S> {
         let sender = NodeId(message.from);
         let kind = message.msg_type();
         if is_from_leader(kind) && declaration.is_contradicted_by(sender, message.term) {
+            self.peer_seen_ticks.insert(sender.0, self.ticks);
             self.on_fork(declaration);
             return true;
         }
