@@ -106,8 +106,8 @@ fn assert_fork_ends_with_one_holder(policy: &'static str) {
     for node in [A, B] {
         cluster.drop_incoming(node, &format!("ip saddr != {} {partition}", CLIENT.1));
     }
-    for (node, partner, repeat) in [(A, B, 7), (B, A, 8)] {
-        cluster.wait_for_output(node, &format!("node down {partner} --yes"), 0, "changes alone");
+    for (node, partner, repeat) in [(A, B, 7), (B, A, 6), (B, A, 8)] {
+        cluster.wait_for_output(node, &format!("node down {partner} --yes"), 0, "accepts changes");
         change(&cluster, node, repeat);
     }
     for node in [A, B] {
@@ -128,6 +128,9 @@ fn assert_fork_ends_with_one_holder(policy: &'static str) {
         clients.last_responder().filter(|name| name != A)
     });
     assert!(has_change(&cluster, A, 7) && has_change(&cluster, B, 8));
+    cluster.kill(A);
+    cluster.start(A);
+    cluster.wait_for_status(A, "the winner leads again", |it| it.quorum && it.leader == A);
 
     cluster.stop(B);
     let token = cluster.create_join_token("director");

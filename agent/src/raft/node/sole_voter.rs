@@ -73,7 +73,8 @@ impl<S: LogStore> Node<S> {
         let responder = Responder {
             id: self.id,
             last: self.position(),
-            leading: self.is_leader(),
+            // The winner of a fork stays the winner while its restarted agent elects itself.
+            leading: self.is_leader() || (self.partner_down.is_some() && self.may_lead_alone),
             sole_voter: self.is_sole_voter(),
         };
         if let Some(objection) = responder.objection(requester, requester_last_log) {
