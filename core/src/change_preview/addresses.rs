@@ -243,7 +243,7 @@ impl<'a> Outlook<'a> {
         };
         let failures: Vec<_> = successors.iter().map(failure).collect::<Option<_>>()?;
         let (name, reason) = failures.first()?;
-        Some(format!("is forced to move to {name}, where a tracked item fails: {reason}"))
+        Some(format!("is forced to move to {name}, where {reason}"))
     }
 
     /// Whether the agent stops answering for `address` on the only interface that has its subnet, on every director.

@@ -351,8 +351,7 @@ fn forced_move_from_passing_to_failing_tracked_items_is_an_outage() {
     assert_eq!(
         effects(Programs::Pass, fails(), &["lvs-2"]),
         [
-            "Outage: VIP group web (192.0.2.100, 192.0.2.101) is forced to move to lvs-2, where a tracked item fails: \
-          haproxy is not running"
+            "Outage: VIP group web (192.0.2.100, 192.0.2.101) is forced to move to lvs-2, where haproxy is not running"
         ]
     );
     assert!(!has_outage(&effects(Programs::Pass, fails(), &["lvs-2", "lvs-1"])));
