@@ -248,3 +248,26 @@ impl LogProcessor for CountingQueue<BatchLogProcessor> {
         self.processor.set_resource(resource);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use opentelemetry::logs::{Logger as _, LoggerProvider as _};
+
+    use super::*;
+    use crate::otlp::dropped_items;
+
+    #[tokio::test]
+    async fn full_queue_counts_what_it_drops_until_a_batch_is_exported() {
+        let endpoint = Endpoint { endpoint: "http://127.0.0.1:1".into(), http: false };
+        let exporter = Exports::new(|_| {}).start(&endpoint, Signal::Logs).unwrap();
+        let queue = CountingQueue::new(exporter, 2, |exporter| exporter);
+        assert_eq!([(); 4].map(|()| queue.admit()), [true, true, false, false]);
+        assert_eq!(dropped_items(Signal::Logs), 2);
+
+        let provider = logs::SdkLoggerProvider::builder().build();
+        let record = provider.logger("test").create_log_record();
+        let batch = [(&record, &InstrumentationScope::default())];
+        LogExporter::export(&queue.processor, LogBatch::new(&batch)).await.unwrap();
+        assert_eq!([(); 2].map(|()| queue.admit()), [true, false]);
+    }
+}
