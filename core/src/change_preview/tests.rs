@@ -345,7 +345,7 @@ fn forced_move_from_passing_to_failing_tracked_items_is_an_outage() {
             [(1, on_holder), (2, on_standby)].map(|(id, it)| ((SetName::DEFAULT, NodeId(id)), it));
         let directors = LiveDirectors { tracked: tracked.into(), ..directors() };
         effects_of(&document(), &directors, |it| {
-            it.vips[0].directors = allowed.iter().map(|it| (*it).to_owned()).collect()
+            it.vips[0].directors = allowed.iter().map(|it| (*it).to_owned()).collect();
         })
     };
     assert_eq!(

@@ -117,7 +117,8 @@ async fn server_in_maintenance_does_not_bridge_a_setup() {
 
 #[tokio::test]
 async fn maintenance_removes_a_server_that_cannot_drain() {
-    let cases: [(fn(&mut Document), &str); 3] = [
+    type Edit = fn(&mut Document);
+    let cases: [(Edit, &str); 3] = [
         (|it| it.services[0].persistence.timeout = Duration::from_secs(60), "1:removed"),
         (|it| it.pools[0].guard.drain = Duration::ZERO, "1:down"),
         (|it| it.services[0].scheduler = Scheduler::Dh, "1:down"),

@@ -212,7 +212,7 @@ fn large_pool_is_sampled_and_does_not_crowd_out_a_small_one() {
     });
     before.services[1].listen = Listen::Port { protocol: Protocol::Tcp, port: 81 };
     let case = Case::new(&before, |it| {
-        it.pools.iter_mut().take(2).for_each(|it| it.checks = vec![http("/")])
+        it.pools.iter_mut().take(2).for_each(|it| it.checks = vec![http("/")]);
     });
     assert_eq!(case.checked_servers().len(), 2 + SAMPLE_LEN);
     let effects = case.effects_by(|_, _| Some(false), |_| None);
