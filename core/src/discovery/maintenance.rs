@@ -35,11 +35,13 @@ pub fn drain_for_maintenance(
     }
 }
 
-/// Whether a server may stay in IPVS with weight 0. `dh` would refuse its clients for the whole maintenance.
+/// Whether a server may stay in IPVS with weight 0. `dh` would refuse its clients for the whole maintenance, and a UDP
+/// flow would never leave it.
 fn can_drain(document: &Document, pool: &Pool) -> bool {
-    let mut hashing = document.services.iter().filter(|it| it.scheduler == Scheduler::Dh);
+    let services = document.services.iter();
+    let mut undrainable = services.filter(|it| it.scheduler == Scheduler::Dh || it.is_udp());
     !pool.guard.drain.is_zero()
-        && !hashing.any(|service| document.tiers(service).any(|tier| tier.name == pool.name))
+        && !undrainable.any(|service| document.tiers(service).any(|tier| tier.name == pool.name))
 }
 
 pub(crate) const fn has_maintenance_mode(pool: &Pool) -> bool {

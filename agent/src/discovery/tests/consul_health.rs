@@ -2,6 +2,7 @@
 
 use lvsmesh_core::kernel_planner::{RealServerView, explain};
 use lvsmesh_core::model::{ConsulSource, Scheduler};
+use lvsmesh_core::model::{Listen, Protocol};
 use serde_json::{Value, json};
 
 use super::*;
@@ -118,10 +119,11 @@ async fn server_in_maintenance_does_not_bridge_a_setup() {
 #[tokio::test]
 async fn maintenance_removes_a_server_that_cannot_drain() {
     type Edit = fn(&mut Document);
-    let cases: [(Edit, &str); 3] = [
+    let cases: [(Edit, &str); 4] = [
         (|it| it.services[0].persistence.timeout = Duration::from_secs(60), "1:removed"),
         (|it| it.pools[0].guard.drain = Duration::ZERO, "1:down"),
         (|it| it.services[0].scheduler = Scheduler::Dh, "1:down"),
+        (|it| it.services[0].listen = Listen::Port { protocol: Protocol::Udp, port: 80 }, "1:down"),
     ];
     for (edit, expected) in cases {
         let pool = ConsulPool::start(edit).await;
