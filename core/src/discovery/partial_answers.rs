@@ -14,11 +14,14 @@ const MISSES_UNTIL_REMOVAL: u8 = 10;
 pub struct RecentAnswers(BTreeMap<SocketAddr, (RealServer, u8)>);
 
 impl RecentAnswers {
-    /// Starts from a pool's replicated state, so that a new leader's first answer may be partial too.
+    /// Starts from a pool's replicated state, so that a new leader's first answer may be partial too. Servers of the
+    /// pool's previous source are left out, because no answer will list them.
     #[must_use]
     pub fn from_pool(last: &Discovered) -> Self {
         let listed = last.real_servers.iter().map(|server| (server.socket_addr(), (*server, 0)));
-        Self(listed.filter(|(address, _)| !last.unlisted.contains(address)).collect())
+        let is_current =
+            |address| !last.unlisted.contains(&address) && !last.inherited.contains(&address);
+        Self(listed.filter(|(address, _)| is_current(*address)).collect())
     }
 
     /// Records an answer. If it `may_be_partial`, appends the servers that stay although it lacks them, and returns a
@@ -80,9 +83,11 @@ mod tests {
     }
 
     #[test]
-    fn new_leader_keeps_the_replicated_servers_unless_they_are_draining() {
+    fn new_leader_keeps_the_replicated_servers_unless_they_are_draining_or_inherited() {
         let mut last = merge_discovery_result("web", Ok(servers(&[1, 2, 3])), None);
         last.unlisted.insert(last.real_servers[2].socket_addr());
         assert_filled(&mut RecentAnswers::from_pool(&last), &[1], true, &[1, 2]);
+        last.inherited.insert(last.real_servers[1].socket_addr());
+        assert_filled(&mut RecentAnswers::from_pool(&last), &[1], true, &[1]);
     }
 }
