@@ -28,6 +28,9 @@ const BLOCKING_QUERY_TIMEOUT: Duration = Duration::from_secs(8);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const MIN_QUERY_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Time for which instances stay after Consul has hidden them. Their health is unknown meanwhile.
+const HIDDEN_INSTANCES_TIMEOUT: Duration = Duration::from_secs(300);
+
 const HIDDEN_INSTANCES_WARNING: &str = "the removal of real servers that Consul hides from the token, \
                                         which needs `service:read` and `node:read`";
 
@@ -44,6 +47,8 @@ pub(super) struct Consul {
     unreported: Option<Listing>,
     /// The instances of the last unfiltered response that no response has listed since.
     last_unfiltered: Instances,
+    /// When the current series of filtered responses began.
+    filtered_since: Option<Instant>,
 }
 
 /// One response of Consul.
@@ -142,6 +147,7 @@ impl Consul {
             reported: Listing::default(),
             unreported: None,
             last_unfiltered: Instances::default(),
+            filtered_since: None,
         }
     }
 
@@ -190,9 +196,18 @@ impl Consul {
         }
     }
 
+    fn have_hidden_instances_expired(&self) -> bool {
+        !self.last_unfiltered.is_empty()
+            && self.filtered_since.is_some_and(|it| it.elapsed() >= HIDDEN_INSTANCES_TIMEOUT)
+    }
+
     /// Adds the instances that have been missing ever since Consul began to filter its responses.
     fn keep_hidden_instances(&mut self, listing: Listing) -> Targets {
         let Listing { mut instances, mut warnings, is_filtered } = listing;
+        self.filtered_since = is_filtered.then(|| self.filtered_since.unwrap_or_else(Instant::now));
+        if self.have_hidden_instances_expired() {
+            self.last_unfiltered = Instances::default();
+        }
         if is_filtered {
             self.last_unfiltered.subtract(&instances);
             self.last_unfiltered.iter().for_each(|(server, health)| instances.add(server, health));
@@ -215,7 +230,11 @@ impl Source for Consul {
         while let Some(last_index) = self.last_consul_index {
             let retry_at = Instant::now() + RETRY_DELAY;
             match self.fetch_instances(Some(last_index)).await {
-                Ok((index, found)) if index == Some(last_index) && found == self.reported => {
+                Ok((index, found))
+                    if index == Some(last_index)
+                        && found == self.reported
+                        && !self.have_hidden_instances_expired() =>
+                {
                     sleep(MIN_QUERY_INTERVAL).await;
                 }
                 Ok((index, found)) => {
