@@ -37,6 +37,8 @@ const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
 /// The part of the caller's timeout that is kept for collecting and judging the results.
 const JUDGING_MARGIN: Duration = Duration::from_millis(1500);
 
+const AWAITS_ROUTES: &str = "nothing was tried, because real servers may be reachable only by the routes that the change adds";
+
 /// Checks a request with `try_change`. Every agent on its way does, and the leader sees the original caller's role.
 pub(super) fn authorize(
     fleet: &FleetHandle,
@@ -99,7 +101,7 @@ impl Attempt<'_> {
         let calls: Vec<_> =
             assignments.iter().map(|(id, it)| self.run_on(*id, &plan, it, time_limit)).collect();
         let responses = join_all(calls).await;
-        let mut warnings = Vec::new();
+        let mut warnings = Vec::from_iter(plan.awaits_routes.then(|| AWAITS_ROUTES.to_owned()));
         let mut reports = Vec::new();
         for (assignment, response) in assignments.into_values().zip(responses) {
             reports

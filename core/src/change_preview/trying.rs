@@ -44,6 +44,8 @@ const MAX_CONTROLS: usize = 3;
 pub struct TryPlan {
     pools: Vec<PoolPlan>,
     paths: Vec<PathPlan>,
+    /// Whether nothing is tried, because real servers may be reachable only after the change.
+    pub awaits_routes: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,13 +117,13 @@ impl TryPlan {
     /// Selects the probes for the change from `old` to `new`.
     #[must_use]
     pub fn new(old: &State, new: &State) -> Self {
-        // The real servers may be reachable only with the routes that the change adds.
-        if !holder_routes(new.document()).is_subset(&holder_routes(old.document())) {
-            return Self::default();
+        let old_routes = holder_routes(old.document());
+        if holder_routes(new.document()).difference(&old_routes).any(|it| it.may_be_needed(new)) {
+            return Self { awaits_routes: true, ..Self::default() };
         }
         let mut pools = pool_plans(old, new);
         sample_pools(&mut pools, new.document());
-        Self { pools, paths: path_plans(old, new) }
+        Self { pools, paths: path_plans(old, new), awaits_routes: false }
     }
 
     /// Returns the health check probes that belong to `assignment`.
@@ -188,6 +190,25 @@ enum HolderRoute<'a> {
     Rule(&'a VipRule),
     /// The subnet of a VIP with a prefix, and its interface.
     Subnet(IpNet, &'a str),
+}
+
+impl HolderRoute<'_> {
+    /// Whether a director may need this route or rule to reach one of the real servers.
+    fn may_be_needed(&self, state: &State) -> bool {
+        let has_real_server = |network: &IpNet| {
+            let mut servers = state.document().pools.iter().flat_map(|it| state.real_servers(it));
+            servers.any(|it| network.contains(&it.address))
+        };
+        let has_director = |network: &IpNet| {
+            let directors = state.members().filter(|it| it.is_director());
+            directors.flat_map(|it| &it.addresses).any(|it| network.contains(it))
+        };
+        match self {
+            Self::Route(route) => has_real_server(&route.to),
+            Self::Rule(_) => true,
+            Self::Subnet(network, _) => has_real_server(network) && !has_director(network),
+        }
+    }
 }
 
 fn holder_routes(document: &Document) -> BTreeSet<HolderRoute<'_>> {

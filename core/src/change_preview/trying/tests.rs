@@ -191,12 +191,14 @@ fn commands_checks_by_agents_and_vips_that_agents_lack_are_not_tried() {
 }
 
 #[test]
-fn nothing_is_tried_if_the_change_adds_a_route() {
-    let case = Case::new(&checked(), |it| {
-        new_path(it);
-        it.vips[0].routes.push(VipRoute::new("10.1.0.0/16".parse().unwrap()));
-    });
-    assert!(case.assignments().is_empty());
+fn nothing_is_tried_if_the_change_adds_a_route_to_a_real_server() {
+    for (network, is_tried) in [("0.0.0.0/0", false), ("10.1.0.0/16", true)] {
+        let case = Case::new(&checked(), |it| {
+            new_path(it);
+            it.vips[0].routes.push(VipRoute::new(network.parse().unwrap()));
+        });
+        assert_eq!(!case.assignments().is_empty(), is_tried, "{network}");
+    }
 }
 
 #[test]
