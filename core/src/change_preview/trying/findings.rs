@@ -11,7 +11,6 @@ use crate::change_preview::client_effects::summarize;
 use crate::change_preview::direct_routing::NewServer;
 use crate::command::{Command, HealthChange};
 use crate::health::Unhealthy;
-use crate::model::Through;
 use crate::state::State;
 
 /// One director's results. A probe that was not sent, or that the time limit cut short, has no entry.
@@ -44,7 +43,7 @@ pub(in crate::change_preview) enum PathFinding {
     Accepts,
     /// It accepts at its own address but not at the VIP, where a serving server does.
     LacksVip,
-    /// Like `LacksVip`, but its health check through the VIP fails too, and takes it out of the pool.
+    /// Like `LacksVip`, but its health check fails too, and takes it out of the pool.
     LacksVipAndFailsCheck,
     /// It does not accept at the VIP. It may not have started yet, or a firewall may drop the probe.
     Silent,
@@ -57,19 +56,16 @@ impl TryPlan {
     #[must_use]
     pub fn findings(&self, reports: Reports<'_>) -> Findings {
         let mut findings = Findings::default();
-        let mut failing_through_vip = BTreeSet::new();
+        let mut failing = BTreeSet::new();
         for pool in &self.pools {
             findings.add_pool(pool, reports);
-            let through_vip = pool.servers.iter().filter(|server| {
-                server.queries.iter().any(|it| it.settings.through == Through::Vip)
-                    && matches!(check_result(reports, &pool.name, server.address), Some(Err(_)))
+            let failed = pool.servers.iter().filter(|server| {
+                matches!(check_result(reports, &pool.name, server.address), Some(Err(_)))
             });
-            failing_through_vip.extend(through_vip.map(|it| (&pool.name, it.address)));
+            failing.extend(failed.map(|it| (&pool.name, it.address)));
         }
         for path in &self.paths {
-            findings.add_path(path, reports, |it| {
-                failing_through_vip.contains(&(&it.pool, it.address))
-            });
+            findings.add_path(path, reports, |it| failing.contains(&(&it.pool, it.address)));
         }
         findings
     }

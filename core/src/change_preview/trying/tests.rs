@@ -268,9 +268,8 @@ fn new_direct_server_is_refused_only_if_it_alone_lacks_the_vip() {
 }
 
 #[test]
-fn server_whose_check_through_the_vip_keeps_it_out_is_not_refused() {
-    let mut before = direct();
-    before.pools[0].checks[0].through = Through::Vip;
+fn server_whose_check_keeps_it_out_is_not_refused() {
+    let before = direct();
     let effects = Case::new(&before, add_server)
         .effects_by(|_, _| Some(false), |syn| Some(syn != Syn { server: ip(6), to: at(100) }));
     assert_eq!(worst(&effects), Impact::Unpredictable);
