@@ -78,7 +78,16 @@ pub(super) fn effects(
         if let Some(group) = old_groups.get(&old.vip) {
             let capacity_before = Capacity::of(state, &old_pools, old, before);
             let capacity = Capacity::of(next, &new_pools, new, view);
-            effects.extend(capacity.effect(capacity_before, name, (before, group), directors));
+            let mut effect = capacity.effect(capacity_before, name, (before, group), directors);
+            // The connections of a server that leaves do not count against the limits of the others.
+            if !ready_servers(before).is_subset(&ready_servers(view)) {
+                effect = effect.map(|_| {
+                    let description =
+                        format!("service {name} accepts fewer connections than before");
+                    ClientEffect::new(Impact::Unpredictable, description)
+                });
+            }
+            effects.extend(effect);
         }
     }
 
