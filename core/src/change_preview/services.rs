@@ -92,7 +92,7 @@ pub(super) fn effects(
     }
 
     for new in new_servers(state, next) {
-        if new.had_service && successors.contains(&new.service) {
+        if !new.had_service || successors.contains(&new.service) {
             effects.extend(direct_routing_effects(&new, findings));
         }
     }
