@@ -214,7 +214,10 @@ impl Change<'_> {
         let needed = |state: &State, document: &Document| {
             NeededDetails::of_change(state.document(), document)
         };
-        let needed = document_jobs::compare(state, &document, needed).await;
+        let mut needed = document_jobs::compare(state, &document, needed).await;
+        // Listing sockets and connections takes time, which a plain plan does not spend.
+        needed.listeners &= try_with.is_some();
+        needed.connections &= try_with.is_some();
         let document = Arc::unwrap_or_clone(document);
         let apply = Apply {
             document,
