@@ -45,7 +45,10 @@
   register: lvsmesh_rollback
   changed_when: lvsmesh_rollback.rc == 0
   failed_when: false
-  when: lvsmesh_problems | length > 0 and lvsmesh_applied.trial is defined
+  # A node may have been unreachable before the change, so that alone leaves time for `lvsctl confirm`.
+  when:
+    - lvsmesh_applied.trial is defined
+    - lvsmesh_problems | reject('search', ' is unreachable') | list | length > 0
 
 - name: Require a fleet that serves
   ansible.builtin.fail:
