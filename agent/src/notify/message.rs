@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::events::Event;
+use lvsmesh_core::events::Kind;
 use lvsmesh_core::notify::mail_text::{MailText, compose_mail};
 use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::State;
@@ -29,7 +30,7 @@ pub(crate) enum Delivery {
 
 impl Message {
     /// Builds a message from the events numbered above `done` and up to `upto`, except those in `skipped` and
-    /// those about suspects. Returns `None` if there are none.
+    /// those about suspects and trials. Returns `None` if there are none.
     pub(crate) fn from_event_range(
         state: &State,
         facts: &Facts,
@@ -41,6 +42,8 @@ impl Message {
             state.events().after(done).take_while(|event| event.number <= upto).collect();
         let dropped_count = (events.last()?.number - done).saturating_sub(events.len() as u64);
         events.retain(|event| !skipped.contains(&event.number) && !event.kind.is_about_suspect());
+        // keepalived sends its own notifications, and a trial raises none.
+        events.retain(|event| event.kind != Kind::TrialVipMoved);
         let last = events.last()?;
         let fleet = state.fleet().to_owned();
         Some(Self {
