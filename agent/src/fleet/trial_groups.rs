@@ -73,10 +73,17 @@ pub(crate) fn trial_facts(state: &State, responses: &NodeResponses) -> Vec<Fact>
             .and_then(|name| state.member_by_name(name))
             .is_some_and(|member| responses.get(&member.id).is_none_or(Result::is_err));
         let may_be_same = is_silent && !by.is_empty() && !is_member(&by);
-        (!may_be_same).then(|| Fact::TrialServed { group: vip.name.clone(), by })
+        let is_renamed = recorded.is_some_and(|old| is_address_of(state, old, &by));
+        (!may_be_same && !is_renamed).then(|| Fact::TrialServed { group: vip.name.clone(), by })
     };
     let groups = state.declared_document().trial_groups();
     groups.filter(|_| state.allows(Feature::TrialEvents)).filter_map(fact).collect()
+}
+
+/// Whether `old` is an address of the member `new`, which was recorded before that machine joined.
+fn is_address_of(state: &State, old: &str, new: &str) -> bool {
+    let member = state.member_by_name(new);
+    member.is_some_and(|member| member.addresses.iter().any(|it| it.to_string() == old))
 }
 
 /// Names the machines that serve the group, from the most precise kind of evidence that a director has.
