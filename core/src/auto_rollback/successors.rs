@@ -21,7 +21,12 @@ pub(super) fn with_successors(
     // A service on all ports inherits the port of a removed service. A removal is no takeover.
     let (old_endpoints, new_endpoints) = (endpoints(before), endpoints(after));
     let is_takeover = |Succession { old, new }: &Succession<'_>| {
-        names.contains(&old.name) && old_endpoints.get(&new.name) != new_endpoints.get(&new.name)
+        let endpoints = old_endpoints.get(&new.name).zip(new_endpoints.get(&new.name));
+        let gains_nothing =
+            endpoints.is_some_and(|((old_ports, old_addresses), (ports, addresses))| {
+                ports == old_ports && addresses.iter().all(|it| old_addresses.contains(it))
+            });
+        names.contains(&old.name) && !gains_nothing
     };
     let services = successions(before, after).into_iter().filter(is_takeover);
     let successors: Vec<String> =
@@ -86,5 +91,7 @@ mod tests {
         ] {
             assert_eq!(successors(&before, &after), [""; 0], "{after:?}");
         }
+        let wider = document(&[("web", &[1, 4])], &services[..2]);
+        assert_eq!(successors(&wider, &document(&[("web", &[1])], &services[1..2])), [""; 0]);
     }
 }
