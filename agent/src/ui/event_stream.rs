@@ -37,6 +37,7 @@ pub(super) async fn get_event_stream(
         ui_state,
         session,
         last_status: None,
+        last_rollback_unix_ms: 0,
         timeline_cursor: TimelineCursor::default(),
         next_poll_at: now,
         next_traffic_at: now,
@@ -49,11 +50,16 @@ pub(super) async fn get_event_stream(
     }
 }
 
+/// Amount by which the deadline of a rollback may differ between two reads of the same timer.
+const DEADLINE_TOLERANCE_MS: u64 = 2000;
+
 /// State of one client's stream. A slow client skips intermediate updates.
 struct Subscriber {
     ui_state: UiState,
     session: Session,
     last_status: Option<StatusResponse>,
+    /// The deadline of the pending rollback in that status, or 0.
+    last_rollback_unix_ms: u64,
     timeline_cursor: TimelineCursor,
     next_poll_at: Instant,
     next_traffic_at: Instant,
@@ -88,7 +94,12 @@ impl Subscriber {
         });
         let state = ui.fleet.applied_state();
         let comparable_status = watch::without_volatile_fields(&status);
-        if self.last_status.as_ref() != Some(&comparable_status) {
+        // Applying the same document again restarts the timer, and changes nothing else.
+        let rollback_unix_ms = status.trial.as_ref().map_or(0, |it| it.end_unix_ms);
+        let is_rescheduled =
+            rollback_unix_ms.abs_diff(self.last_rollback_unix_ms) > DEADLINE_TOLERANCE_MS;
+        if is_rescheduled || self.last_status.as_ref() != Some(&comparable_status) {
+            self.last_rollback_unix_ms = rollback_unix_ms;
             let revision = state.history().summaries().next_back();
             let mut fleet = view_model::fleet_json(&status, revision, unix_ms());
             // A holder without a quorum records events only in the state that it serves.
