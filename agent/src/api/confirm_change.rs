@@ -151,7 +151,7 @@ async fn propose_rollback(
     let author = context.author.clone();
     let why = match request.message.as_str() {
         "" => format!("{author} requested it"),
-        message => format!("{author} requested it: {message}"),
+        message => format!("{author} requested it: {}", message.replace(char::is_control, " ")),
     };
     let fate = ConfirmationUpdate::TakenBack { author, why, unix_ms: unix_ms() };
     let command = Command::Trial { revision: request.revision, fate };
