@@ -53,7 +53,9 @@ impl Snmp {
         let refresh = async {
             let mut sampler = Sampler::new(options, self.node);
             loop {
-                cache.store(sampler.sample().await, Instant::now());
+                // A sample is as old as its first read.
+                let started_at = Instant::now();
+                cache.store(sampler.sample().await, started_at);
                 tokio::time::sleep(REFRESH_INTERVAL).await;
             }
         };
