@@ -265,7 +265,11 @@ mod tests {
         assert_eq!(dropped_items(Signal::Logs), 2);
 
         let provider = logs::SdkLoggerProvider::builder().build();
-        let record = provider.logger("test").create_log_record();
+        let mut record = provider.logger("test").create_log_record();
+        opentelemetry::logs::LogRecord::set_observed_timestamp(
+            &mut record,
+            std::time::SystemTime::now(),
+        );
         let batch = [(&record, &InstrumentationScope::default())];
         LogExporter::export(&queue.processor, LogBatch::new(&batch)).await.unwrap();
         assert_eq!([(); 2].map(|()| queue.admit()), [true, false]);
