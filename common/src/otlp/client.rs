@@ -214,7 +214,11 @@ fn grpc_failure(status: &Status) -> Failure {
     if status.source().is_some() {
         return Failure::of_connection(status);
     }
-    let is_retryable = RETRYABLE.contains(&status.code());
+    // tonic reports a proxy's error page as `Internal`, and has the HTTP status only in the message.
+    let mentions = |code: u16| status.message().contains(&format!("response with status: {code}"));
+    let is_proxy_outage =
+        status.code() == Code::Internal && [429, 502, 503, 504].into_iter().any(mentions);
+    let is_retryable = is_proxy_outage || RETRYABLE.contains(&status.code());
     let retry = match status.get_details_retry_info().and_then(|info| info.retry_delay) {
         Some(delay) if is_retryable || status.code() == Code::ResourceExhausted => {
             Retry::After(delay)
@@ -288,5 +292,17 @@ mod tests {
         let expected = PartialSuccess { rejected: 5, message: "over quota".into() };
         assert_eq!(read(b"\x0a\x0e\x08\x05\x12\x0aover quota").partial_success, Some(expected));
         assert_eq!(read(b"{}").partial_success, None);
+    }
+
+    #[test]
+    fn error_page_of_a_proxy_is_retried() {
+        let retry = |http_status: &str| {
+            let message = format!(
+                "invalid compression flag: 60 while receiving response with status: {http_status}"
+            );
+            grpc_failure(&Status::internal(message)).retry
+        };
+        assert!(matches!(retry("502 Bad Gateway"), Retry::WithBackoff));
+        assert!(matches!(retry("404 Not Found"), Retry::Never));
     }
 }
