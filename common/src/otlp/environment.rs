@@ -86,7 +86,9 @@ impl Environment {
         let entries = self.variables.get(name)?.split(',').filter(|it| !it.trim().is_empty());
         let parse_entry = |entry: &str| {
             let (key, value) = entry.split_once('=').filter(|(key, _)| !key.trim().is_empty())?;
-            parse(key.trim(), &percent_decode_str(value.trim()).decode_utf8().ok()?)
+            let value = value.trim();
+            // A token may contain a bare percent sign.
+            parse(key.trim(), &percent_decode_str(value).decode_utf8().unwrap_or(value.into()))
         };
         let pairs: Vec<Option<T>> = entries.map(parse_entry).collect();
         if pairs.iter().any(Option::is_none) {
@@ -130,7 +132,11 @@ impl Environment {
             Some((HeaderName::try_from(name).ok()?, value))
         };
         let read = |this: &mut Self, name: &str| this.pairs(name, parse);
-        self.exporter_setting(signal, "HEADERS", read).into_iter().flatten().collect()
+        let mut headers = HeaderMap::new();
+        for (name, value) in self.exporter_setting(signal, "HEADERS", read).into_iter().flatten() {
+            headers.insert(name, value);
+        }
+        headers
     }
 
     /// Returns the capacity of the SDK's queue, from the variable `name`.
@@ -243,5 +249,11 @@ mod tests {
         assert_eq!(environment.headers(Signal::Logs)["authorization"], "Basic a==");
         let warnings = Vec::from_iter(environment.take_warnings());
         assert!(warnings.len() == 1 && !warnings[0].contains("secret"), "{warnings:?}");
+    }
+
+    #[test]
+    fn last_header_of_a_name_counts_and_an_invalid_escape_stays() {
+        let headers = environment("EXPORTER_OTLP_HEADERS=a=1,a=ab%cdef").headers(Signal::Logs);
+        assert_eq!(Vec::from_iter(headers.get_all("a")), ["ab%cdef"]);
     }
 }
