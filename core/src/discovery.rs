@@ -27,7 +27,6 @@ pub use file_sd::{GroupKey, TargetList, is_target, is_weight_label};
 pub use file_sd::{Targets, targets};
 #[doc(hidden)]
 pub use instances::{InstanceHealth, Instances};
-pub(crate) use maintenance::has_maintenance_mode;
 #[doc(hidden)]
 pub use maintenance::{drain_for_maintenance, unlisted_reason};
 #[doc(hidden)]

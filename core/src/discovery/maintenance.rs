@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use crate::command::Discovered;
-use crate::model::{Discovery, Document, Pool, PoolSource, Scheduler};
+use crate::model::{Document, Pool, Scheduler};
 
 /// Gives the servers `in_maintenance` weight 0, and marks each as either unlisted or `unhealthy`.
 pub fn drain_for_maintenance(
@@ -44,14 +44,10 @@ fn can_drain(document: &Document, pool: &Pool) -> bool {
         && !undrainable.any(|service| document.tiers(service).any(|tier| tier.name == pool.name))
 }
 
-pub(crate) const fn has_maintenance_mode(pool: &Pool) -> bool {
-    matches!(pool.source, PoolSource::Discovery(Discovery::Consul(_)))
-}
-
 /// Returns why an [unlisted](Discovered::unlisted) server of `pool` gets no new clients.
 #[must_use]
 pub const fn unlisted_reason(pool: &Pool) -> &'static str {
-    if has_maintenance_mode(pool) {
+    if pool.has_maintenance_mode() {
         "it has left the source, or is in maintenance mode"
     } else {
         "it has left the source"

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::command::{Discovered, DynamicWeight, HealthChange};
-use crate::discovery::has_maintenance_mode;
 use crate::health::{self, Check, Health, Unhealthy};
 use crate::model;
 use crate::state::State;
@@ -230,8 +229,9 @@ impl ProbeScheduler {
         for (pool, Discovered { unhealthy, unlisted, .. }) in state.discovery_results() {
             let Some(previous) = previous_state.discovered(pool) else { continue };
             let returned = previous.unlisted.difference(unlisted);
-            let returned =
-                returned.filter(|_| state.document().pool(pool).is_some_and(has_maintenance_mode));
+            let returned = returned.filter(|_| {
+                state.document().pool(pool).is_some_and(model::Pool::has_maintenance_mode)
+            });
             for address in previous.unhealthy.difference(unhealthy).chain(returned) {
                 let server = self.servers.get_mut(&(pool.into(), *address));
                 for (_, check) in server.into_iter().flat_map(|it| &mut it.checks) {

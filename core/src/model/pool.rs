@@ -124,6 +124,11 @@ impl Pool {
         self.sorry.as_ref()?.pool.as_deref()
     }
 
+    /// Whether the pool's source can list a server as being in maintenance mode.
+    pub(crate) const fn has_maintenance_mode(&self) -> bool {
+        matches!(self.source, PoolSource::Discovery(Discovery::Consul(_)))
+    }
+
     /// Creates a pool with listed real servers and default settings.
     #[must_use]
     pub fn new(name: &str, listed: Vec<RealServer>) -> Self {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use super::event_log::AffectedPools;
 use super::{State, discovery_reported_health};
 use crate::command::{Discovered, SourceStatus};
-use crate::discovery::has_maintenance_mode;
 use crate::events::{Event, Kind};
 use crate::model::{Discovery, Document, Pool, PoolSource, RealServer};
 use crate::version::Feature;
@@ -76,7 +75,7 @@ impl State {
         pool: &Pool,
         next: &Discovered,
     ) -> Vec<((String, SocketAddr), bool)> {
-        let applies = has_maintenance_mode(pool)
+        let applies = pool.has_maintenance_mode()
             && self.recorded_cluster_version >= Feature::SlowStartAfterMaintenance.level();
         let Some(last) = self.discovered(&pool.name).filter(|_| applies) else { return Vec::new() };
         let changed = last.unlisted.symmetric_difference(&next.unlisted);
