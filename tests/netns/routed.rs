@@ -1,5 +1,5 @@
 //! BGP announcements of a routed VIP group to a real router. These tests need no service and no IPVS;
-//! `lab/ipvs_routed.rs` tests the traffic.
+//! `balancing/ipvs_routed.rs` tests the traffic.
 
 use std::time::Duration;
 

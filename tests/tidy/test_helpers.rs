@@ -7,7 +7,10 @@ fn find_statements(is_forbidden: impl Fn(&str, &str) -> bool) -> Vec<String> {
     let mut found = Vec::new();
     for (path, text) in read_files("rs") {
         let path = relative_path(&path);
-        if !["tests/netns/", "tests/lab/", "agent/tests/"].iter().any(|it| path.starts_with(it)) {
+        if !["tests/netns/", "tests/balancing/", "agent/tests/"]
+            .iter()
+            .any(|it| path.starts_with(it))
+        {
             continue;
         }
         let statements: Vec<String> =

@@ -1,4 +1,5 @@
-//! What makes a real server suspect and what does not, and how that is shown. `lab::ipvs_suspects` has the clients.
+//! What makes a real server suspect and what does not, and how that is shown. `balancing::ipvs_suspects` has the
+//! clients.
 
 use std::process::Command;
 use std::thread::sleep;

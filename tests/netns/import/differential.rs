@@ -1,5 +1,5 @@
 //! Setups without IPVS behave the same under lvsmesh and keepalived. Setups with IPVS are in
-//! `lab/ipvs_differential.rs`.
+//! `balancing/ipvs_differential.rs`.
 
 mod exports;
 mod sources_and_labels;

@@ -67,7 +67,7 @@ fn every_query_of_the_alerts_and_the_dashboard_finds_data() {
             ["200", "403"]
         );
     }
-    // Traffic queries need IPVS, so `tests/lab/ipvs_walkthrough.rs` tests them.
+    // Traffic queries need IPVS, so `tests/balancing/ipvs_walkthrough.rs` tests them.
     let mut queries = Prometheus::alert_and_dashboard_queries();
     queries.retain(|query| {
         !["_connections_", "_traffic_", "_active"].iter().any(|part| query.contains(part))

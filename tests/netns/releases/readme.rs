@@ -1,5 +1,5 @@
 //! Runs the installation commands of `README.md` and the manual verbatim, on three machines that boot their own systemd
-//! and have only the package. `tests/lab/ipvs_readme.rs` does the same with IPVS.
+//! and have only the package. `tests/balancing/ipvs_readme.rs` does the same with IPVS.
 
 #[path = "../../tidy/manual/markdown.rs"]
 pub(crate) mod markdown;

@@ -1,4 +1,4 @@
-//! The expected bytes follow <linux/ip_vs.h>, little-endian. `tests/suites/config.rs` tests against a real kernel.
+//! The expected bytes follow <linux/ip_vs.h>, little-endian. `tests/conformance/config.rs` tests against a real kernel.
 
 use std::net::Ipv6Addr;
 
