@@ -32,7 +32,7 @@ use tracing_subscriber::fmt::writer::BoxMakeWriter;
 /// Tokio worker threads on a real server. One per core wastes memory on a large machine. With two, one can run while
 /// the other waits for the disk.
 const REAL_SERVER_WORKERS: usize = 2;
-/// The most worker threads on a director with `beat.realtime`, which locks the whole stack of each in memory.
+/// The most worker threads on a director with `beat.realtime`, because each stack counts against `RLIMIT_MEMLOCK`.
 const MAX_REALTIME_WORKERS: usize = 4;
 
 /// Time for blocking threads to end before the process exits. One that reads a hung file system never does.

@@ -7,6 +7,7 @@
 mod arp;
 mod bpf;
 pub(crate) mod frame_watch;
+mod memory_lock;
 mod neighbour_requests;
 mod packet_sender;
 mod probe_replies;
@@ -19,6 +20,7 @@ mod vrrp_v6;
 use std::ffi::CStr;
 use std::fs::File;
 use std::num::NonZeroUsize;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::sync::atomic::AtomicU64;
 
@@ -27,6 +29,7 @@ pub use arp::{FrameListener, FrameSender, LinkTarget};
 pub(crate) use bpf::{
     KEY_LEN, MapKind, SLOT_LEN, bpf_map_create, bpf_map_delete, bpf_map_update, bpf_program_load,
 };
+pub use memory_lock::lock_memory;
 pub use neighbour_requests::NeighbourRequestSocket;
 use nix::errno::Errno;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap};
@@ -35,7 +38,7 @@ pub use packet_sender::PacketSender;
 pub use probe_replies::ProbeReplySocket;
 pub(crate) use process::raise_locked_memory;
 pub use process::{
-    ProcessHandle, RealTimeThread, lock_memory, raise_open_files, set_highest_nice_priority,
+    ProcessHandle, RealTimeThread, raise_open_files, set_highest_nice_priority,
     set_real_time_priority,
 };
 pub use shared_memory::{SharedWords, WORDS};
@@ -144,6 +147,14 @@ pub(crate) fn mmap_bpf_array(
     // SAFETY: the mapping is never unmapped, is page-aligned and has the requested length. Any bit pattern is a valid
     // `AtomicU64`, and this process has no other access to it. The mapping and the map outlive the descriptor.
     Ok(unsafe { std::slice::from_raw_parts(mapping.cast::<AtomicU64>().as_ptr(), word_count) })
+}
+
+/// Reads the pages of this process at `addresses` into memory, and keeps them there (`mlock(2)`).
+fn lock_pages(addresses: &Range<usize>) -> Result<(), Errno> {
+    let start = std::ptr::without_provenance(addresses.start);
+    // SAFETY: the call changes neither the contents nor the protection of any memory, and fails for addresses that are
+    // not mapped. nix's wrapper is unsafe too.
+    Errno::result(unsafe { libc::mlock(start, addresses.len()) }).map(drop)
 }
 
 /// Calls `bpf(2)` with a command and its attributes.

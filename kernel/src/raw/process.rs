@@ -1,11 +1,10 @@
-//! Process handles, thread scheduling, resource limits and memory locking.
+//! Process handles, thread scheduling and resource limits.
 #![forbid(unsafe_code)]
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use nix::errno::Errno;
-use nix::sys::mman::{MlockAllFlags, mlockall};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::unistd::{Pid, gettid};
 
@@ -118,15 +117,6 @@ pub(crate) fn raise_locked_memory() {
     let set_limit = |limit| setrlimit(Resource::RLIMIT_MEMLOCK, limit, limit);
     let _unchanged = set_limit(libc::RLIM_INFINITY)
         .or_else(|_| getrlimit(Resource::RLIMIT_MEMLOCK).and_then(|(_, hard)| set_limit(hard)));
-}
-
-/// Locks all current and future memory of the process, because swapping a page in takes too long for a lease.
-///
-/// # Errors
-///
-/// `EPERM` or `ENOMEM` without CAP_IPC_LOCK or a sufficient `RLIMIT_MEMLOCK`.
-pub fn lock_memory() -> Result<(), Errno> {
-    mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE)
 }
 
 #[cfg(test)]
