@@ -65,3 +65,26 @@ fn quickstart_runs_what_the_host_allows_and_says_before_the_build_what_cannot_wo
         assert_eq!(output.lines().last(), Some(events), "{output}");
     }
 }
+
+#[test]
+fn quickstart_warns_of_little_memory_and_still_builds() {
+    for (megabytes, is_warned) in [("1900", true), ("3000", false), ("", false)] {
+        let host = format!(
+            "has_ipvs() {{ true; }}; namespace_obstacle() {{ false; }}; available_memory() {{ echo {megabytes}; }}"
+        );
+        let output = run_on(&host, "exit 1");
+        assert_eq!(output.contains("needs about 3 GB of memory, but only"), is_warned, "{output}");
+        assert_eq!(output.lines().last(), Some("0 built --failover pages"), "{output}");
+    }
+}
+
+#[test]
+fn available_memory_respects_the_limit_of_a_container() {
+    let script = r#"mkdir -p proc sys/fs/cgroup; mv meminfo proc; mv memory.max sys/fs/cgroup
+        . "$0/tests/steps"; available_memory ."#;
+    let meminfo = "MemTotal: 16000000 kB\nMemAvailable: 8000000 kB\n";
+    for (limit, megabytes) in [("max\n", "8192\n"), ("2147483648\n", "2147\n")] {
+        let files = [("meminfo", meminfo), ("memory.max", limit)];
+        assert_eq!(run_script(&files, script).1, megabytes);
+    }
+}
