@@ -28,18 +28,27 @@ fn quickstart_prints_log_tail_and_log_path_when_install_fails() {
 }
 
 /// Runs the quickstart on a host that the shell functions in `host` describe, with `provide` as the set-up of the
-/// virtual machine. Returns the output, whose last line has the exit code and what was built, booted and shown.
-fn run_on(host: &str, provide: &str) -> String {
+/// virtual machine. That set-up begins only once the build runs, and the build takes `build_seconds`.
+///
+/// Returns the output, whose last line has the exit code and what was built, booted and shown.
+fn run_on(host: &str, provide: &str, build_seconds: u32) -> String {
     let script = r#"mkdir -p deploy tests/{runner,vm} bin target/debug; touch events
         cp "$0/deploy/quickstart" deploy; cp -r "$0"/tests/{steps,sudo} tests; cat host >>tests/steps
         install /dev/null tests/install; install provide tests/runner; install boot tests/vm
         install cargo bin; ln -s /bin/false bin/sudo; install demo target/debug/quickstart
         code=0; PATH=$PWD/bin:$PATH deploy/quickstart || code=$?; echo $code $(cat events)"#;
-    let cargo = r#"[ $1 != build ] || echo built >>events; echo '{"target_directory":"target"}'"#;
+    let cargo = format!(
+        r#"#!/bin/sh
+        [ $1 != build ] || {{ touch building; for _ in $(seq {build_seconds}); do sleep 1; done; echo built >>events; }}
+        echo '{{"target_directory":"target"}}'"#
+    );
+    let provide = format!(
+        "timeout 60 sh -c 'until [ -e building ]; do sleep 0.1; done' || exit 1; {provide}"
+    );
     let files = [
         ("host", host),
-        ("provide", provide),
-        ("cargo", cargo),
+        ("provide", &provide),
+        ("cargo", &cargo),
         ("boot", "#!/bin/sh\necho booted >>events; shift 3; exec $*"),
         ("demo", "#!/bin/sh\necho ${1:-pages} >>events"),
     ];
@@ -47,7 +56,7 @@ fn run_on(host: &str, provide: &str) -> String {
 }
 
 #[test]
-fn quickstart_runs_what_the_host_allows_and_says_before_the_build_what_cannot_work() {
+fn quickstart_runs_what_the_host_allows_and_stops_the_build_if_nothing_can_work() {
     let machine = "has_ipvs() { true; }; namespace_obstacle() { false; }";
     let without_ipvs = "has_ipvs() { false; }; namespace_obstacle() { false; }";
     let container = "has_ipvs() { true; }; namespace_obstacle() { echo no CAP_SYS_ADMIN; }";
@@ -60,7 +69,8 @@ fn quickstart_runs_what_the_host_allows_and_says_before_the_build_what_cannot_wo
         (container, no_kernel, "quickstart: no CAP_SYS_ADMIN", "1"),
         (without_ipvs, "exit 100", "cannot download", "1"),
     ] {
-        let output = run_on(host, provide);
+        let build_seconds = if events.contains("built") { 0 } else { 60 };
+        let output = run_on(host, provide, build_seconds);
         assert!(output.contains(message), "{output}");
         assert_eq!(output.lines().last(), Some(events), "{output}");
     }
@@ -72,7 +82,7 @@ fn quickstart_warns_of_little_memory_and_still_builds() {
         let host = format!(
             "has_ipvs() {{ true; }}; namespace_obstacle() {{ false; }}; available_memory() {{ echo {megabytes}; }}"
         );
-        let output = run_on(&host, "exit 1");
+        let output = run_on(&host, "exit 1", 0);
         assert_eq!(output.contains("needs about 3 GB of memory, but only"), is_warned, "{output}");
         assert_eq!(output.lines().last(), Some("0 built --failover pages"), "{output}");
     }
