@@ -13,7 +13,6 @@ permissions:
 env:
   # Fixed, because a newer clippy has new warnings. Raise it with rust-version in Cargo.toml.
   RUSTUP_TOOLCHAIN: 1.95.0
-  CARGO_INCREMENTAL: 0
   PROPTEST_RNG_SEED: 1
 
 jobs:
