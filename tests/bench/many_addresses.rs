@@ -8,16 +8,17 @@
 //! The addresses are in groups of 220, with `attach: address` and default timing. Three voters have
 //! `no_quorum: strict`, and a pair `auto`. keepalived has an instance for each group, and adverts every second.
 //!
-//! The holder is cut off and killed. *Failover* is the time until a client, which
-//! knows the old holder's MAC address, is answered for three addresses of each group. *Leases lost* counts those that
-//! expired on a live director, from the first claim to the end.
+//! The holder is cut off and killed. *Failover* is the time until the switch has seen the successor announce every
+//! address. *Leases lost* counts those that expired on a live director, from the first claim to the end.
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
 use lvsmesh_core::lease::Loss;
+use lvsmesh_tests::capture::{Capture, Frame};
 use lvsmesh_tests::cpu_usage::CpuMeter;
 use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::fleet::{Fleet, Options as FleetOptions};
@@ -50,7 +51,7 @@ enum Family {
 
 struct Measurement {
     idle_percent: f64,
-    /// `None` if the addresses were not served within the timeout.
+    /// `None` if the addresses were not announced within the timeout.
     failover: Option<Duration>,
 }
 
@@ -69,6 +70,29 @@ fn wait_until_served_by(lab: &Lab, addresses: &ManyAddresses, name: &str) -> Opt
     timing::poll_until(TIMEOUT, || addresses.are_served_by(lab, name).then_some(()))
 }
 
+/// Returns when the second director has announced the last of the addresses.
+fn wait_until_announced(capture: &Capture, addresses: &ManyAddresses) -> Option<Instant> {
+    let mut missing: BTreeSet<IpAddr> = addresses.0.iter().copied().collect();
+    let mut seen_count = 0;
+    timing::poll_until(TIMEOUT, || {
+        let frames = capture.frames_after(seen_count);
+        seen_count += frames.len();
+        assert_eq!(capture.dropped_frames(), 0, "the capture has overflowed");
+        frames.iter().filter(|it| it.sender == LVS_2.0).find_map(|captured| {
+            missing.remove(&announced_address(captured.frame)?);
+            missing.is_empty().then_some(captured.captured_at)
+        })
+    })
+}
+
+fn announced_address(frame: Frame) -> Option<IpAddr> {
+    match frame {
+        Frame::Arp { sender, target, .. } => (sender == target).then_some(sender.into()),
+        Frame::Neighbour { target, solicited } => (!solicited).then_some(target.into()),
+        Frame::Solicitation { .. } | Frame::Advert { .. } => None,
+    }
+}
+
 fn measure(lab: &Lab, addresses: &ManyAddresses) -> Measurement {
     let _echoes = DIRECTORS.map(|name| Echo::dual_stack(lab.node(name)));
     let is_served = wait_until_served_by(lab, addresses, LVS_1.0);
@@ -76,14 +100,15 @@ fn measure(lab: &Lab, addresses: &ManyAddresses) -> Measurement {
     let meter = CpuMeter::start(&lab.node(LVS_1.0).namespace);
     std::thread::sleep(IDLE_TIME);
     let idle_percent = meter.read().0.percent_of_a_core;
+    let capture = lab.start_capture();
     let failed_at = Instant::now();
     // Nothing cleans up on the failed machine, because it shares the kernel's locks with its successor.
     lab.pause(&[LVS_1.0], || {
         lab.cut_off(LVS_1.0);
         lab.node(LVS_1.0).namespace.kill_processes();
     });
-    let is_taken_over = is_served.and_then(|()| wait_until_served_by(lab, addresses, LVS_2.0));
-    let failover = is_taken_over.map(|()| failed_at.elapsed());
+    let announced_at = is_served.and_then(|()| wait_until_announced(&capture, addresses));
+    let failover = announced_at.map(|it| it - failed_at);
     std::thread::sleep(SETTLING_TIME);
     Measurement { idle_percent, failover }
 }
