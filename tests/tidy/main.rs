@@ -4,6 +4,7 @@ mod advice;
 mod cache;
 mod comments;
 mod fault_injection;
+mod licenses;
 mod manual;
 mod quickstart;
 mod release;
