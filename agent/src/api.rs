@@ -39,6 +39,7 @@ mod reflection;
 mod rejoin;
 mod remove_node;
 mod removed_set_check;
+mod service_macro;
 mod set_failover;
 mod simulate;
 mod tokens;

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use futures_util::StreamExt;
-use futures_util::stream::BoxStream;
 use lvsmesh_core::command::{Candidate, Command, Readiness};
 use lvsmesh_core::failback::SAMPLE;
 use lvsmesh_core::model::NodeId;
@@ -18,6 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::admission::{Admission, join_mode};
 use super::handler_state::Handles;
 use super::real_server_readiness::ReadinessBatcher;
+use super::service_macro::{ResponseStream, implement_service};
 use super::{ca, change_trace, dry_run, enrolment, preview_details, try_change};
 use crate::controllers::{
     failback, hash_scheduler_sync, local_journal_commit, routing_rollback, sole_voter_consent,
@@ -173,356 +173,380 @@ fn parse_connection_digests(request: &wire::CompareRequest) -> Result<BTreeSet<u
     Ok(request.digests.iter().copied().collect())
 }
 
-#[tonic::async_trait]
-impl Peer for PeerService {
-    async fn raft(
-        &self,
-        request: Request<Streaming<wire::RaftBatch>>,
-    ) -> Result<Response<wire::RaftClosed>, Status> {
-        let claim = request.extensions().get::<Claim>().cloned().unwrap_or_default();
-        let mut batches =
-            std::pin::pin!(request.into_inner().take_until(self.handles.shutdown.cancelled()));
-        while let Some(batch) = batches.next().await {
-            let batch = batch?;
-            self.receive_raft_batch(&claim, &batch).await?;
-        }
-        Ok(Response::new(wire::RaftClosed {}))
-    }
+implement_service!(
+    /// The calls between agents.
+    impl Peer for PeerService {
+        type WatchSelfStream = ResponseStream<wire::SelfResponse>;
 
-    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        Ok(Response::new(self.admit_node(request).await?))
-    }
-
-    async fn report(
-        &self,
-        request: Request<wire::ReportRequest>,
-    ) -> Result<Response<wire::ReportResponse>, Status> {
-        let context = CallContext::for_idempotent_call(&request);
-        let readiness = Readiness::from(request.get_ref().readiness.clone().unwrap_or_default());
-        if !(context.forwarded
-            && request.extensions().get::<Identified>().is_some_and(|it| it.is_director()))
-        {
-            check_sender(&request, readiness.node.0)?;
-        }
-        let message = request.into_inner();
-        self.handles
-            .fleet
-            .leader
-            .call(
-                &context,
-                || self.readiness_batcher.submit(&self.handles.fleet, readiness.clone()),
-                async |channels, address| {
-                    channels
-                        .peer_client(address)
-                        .report(context.request(message.clone()))
-                        .await
-                        .map(drop)
-                },
-            )
-            .await?;
-        Ok(Response::new(wire::ReportResponse {}))
-    }
-
-    async fn self_(
-        &self,
-        _: Request<wire::SelfRequest>,
-    ) -> Result<Response<wire::SelfResponse>, Status> {
-        Ok(Response::new(self.handles.fleet.local.status()))
-    }
-
-    async fn last_checks(
-        &self,
-        request: Request<wire::LastChecksRequest>,
-    ) -> Result<Response<wire::LastChecksResponse>, Status> {
-        Ok(Response::new(self.handles.ui.last_checks.read(request.into_inner()).await))
-    }
-
-    async fn hash_state(
-        &self,
-        request: Request<wire::HashStateRequest>,
-    ) -> Result<Response<wire::HashStateResponse>, Status> {
-        Ok(Response::new(
-            state_consistency::handle_hash_request(&self.handles.fleet, request.into_inner()).await,
-        ))
-    }
-
-    async fn greet(
-        &self,
-        request: Request<wire::GreetRequest>,
-    ) -> Result<Response<wire::GreetResponse>, Status> {
-        let claim = request.extensions().get::<Claim>().cloned().unwrap_or_default();
-        let wire::GreetRequest { fleet, id, incarnation, epoch } = request.into_inner();
-        let own_fleet = &self.handles.fleet.identity.fleet;
-        if fleet != *own_fleet {
-            let reason = format!("wrong fleet `{fleet}`: this agent is in fleet `{own_fleet}`");
-            return Err(CallError::Field { field: "fleet", reason }.into());
-        }
-        let claim = Claim { node: Some(NodeId(id)), epoch: Some(epoch), ..claim };
-        let view = self.handles.fleet.authenticator().fleet_view();
-        let judgement = self
-            .handles
-            .fleet
-            .check_peer_membership(&view, &self.handles.clone_detector, &claim, incarnation)
-            .await;
-        let (verdict, reason) = match judgement.map_err(CallError::from)? {
-            Judgement::Member => (Verdict::Member, String::new()),
-            Judgement::Mine(non_member) => (Verdict::Unspecified, non_member.reason),
-            Judgement::Outcast(non_member) => {
-                let verdict = match non_member.kind {
-                    NonMemberKind::Removed => Verdict::Removed,
-                    NonMemberKind::Copy => Verdict::Copy,
-                    NonMemberKind::Superseded => Verdict::Superseded,
-                };
-                (verdict, non_member.reason)
+        async fn raft(
+            &self,
+            request: Request<Streaming<wire::RaftBatch>>,
+        ) -> Result<Response<wire::RaftClosed>, Status> {
+            let claim = request.extensions().get::<Claim>().cloned().unwrap_or_default();
+            let mut batches =
+                std::pin::pin!(request.into_inner().take_until(self.handles.shutdown.cancelled()));
+            while let Some(batch) = batches.next().await {
+                let batch = batch?;
+                self.receive_raft_batch(&claim, &batch).await?;
             }
-        };
-        Ok(Response::new(wire::GreetResponse { verdict: verdict.into(), reason }))
-    }
+            Ok(Response::new(wire::RaftClosed {}))
+        }
 
-    async fn merge(
-        &self,
-        request: Request<wire::MergeRequest>,
-    ) -> Result<Response<wire::MergeResponse>, Status> {
-        check_sender(&request, request.get_ref().from)?;
-        local_journal_commit::handle_merge_request(&self.handles.fleet, request.get_ref()).await?;
-        Ok(Response::new(wire::MergeResponse {}))
-    }
+        async fn join(
+            &self,
+            request: Request<JoinRequest>,
+        ) -> Result<Response<JoinResponse>, Status> {
+            Ok(Response::new(self.admit_node(request).await?))
+        }
 
-    async fn resign(
-        &self,
-        request: Request<wire::ResignRequest>,
-    ) -> Result<Response<wire::ResignResponse>, Status> {
-        check_sender(&request, request.get_ref().id)?;
-        let deadline = CallContext::for_idempotent_call(&request).deadline;
-        self.handles
-            .fleet
-            .handle_shutdown_notice(
-                &self.handles.voter_shutdown_notices,
-                request.into_inner(),
-                deadline,
-            )
-            .await?;
-        Ok(Response::new(wire::ResignResponse {}))
-    }
+        async fn report(
+            &self,
+            request: Request<wire::ReportRequest>,
+        ) -> Result<Response<wire::ReportResponse>, Status> {
+            let context = CallContext::for_idempotent_call(&request);
+            let readiness =
+                Readiness::from(request.get_ref().readiness.clone().unwrap_or_default());
+            if !(context.forwarded
+                && request.extensions().get::<Identified>().is_some_and(|it| it.is_director()))
+            {
+                check_sender(&request, readiness.node.0)?;
+            }
+            let message = request.into_inner();
+            self.handles
+                .fleet
+                .leader
+                .call(
+                    &context,
+                    || self.readiness_batcher.submit(&self.handles.fleet, readiness.clone()),
+                    async |channels, address| {
+                        channels
+                            .peer_client(address)
+                            .report(context.request(message.clone()))
+                            .await
+                            .map(drop)
+                    },
+                )
+                .await?;
+            Ok(Response::new(wire::ReportResponse {}))
+        }
 
-    async fn consent(
-        &self,
-        request: Request<wire::ConsentRequest>,
-    ) -> Result<Response<wire::ConsentResponse>, Status> {
-        check_sender(&request, request.get_ref().id)?;
-        Ok(Response::new(
-            sole_voter_consent::handle_consent_request(&self.handles.fleet, request.into_inner())
+        async fn self_(
+            &self,
+            _: Request<wire::SelfRequest>,
+        ) -> Result<Response<wire::SelfResponse>, Status> {
+            Ok(Response::new(self.handles.fleet.local.status()))
+        }
+
+        async fn last_checks(
+            &self,
+            request: Request<wire::LastChecksRequest>,
+        ) -> Result<Response<wire::LastChecksResponse>, Status> {
+            Ok(Response::new(self.handles.ui.last_checks.read(request.into_inner()).await))
+        }
+
+        async fn hash_state(
+            &self,
+            request: Request<wire::HashStateRequest>,
+        ) -> Result<Response<wire::HashStateResponse>, Status> {
+            Ok(Response::new(
+                state_consistency::handle_hash_request(&self.handles.fleet, request.into_inner())
+                    .await,
+            ))
+        }
+
+        async fn greet(
+            &self,
+            request: Request<wire::GreetRequest>,
+        ) -> Result<Response<wire::GreetResponse>, Status> {
+            let claim = request.extensions().get::<Claim>().cloned().unwrap_or_default();
+            let wire::GreetRequest { fleet, id, incarnation, epoch } = request.into_inner();
+            let own_fleet = &self.handles.fleet.identity.fleet;
+            if fleet != *own_fleet {
+                let reason = format!("wrong fleet `{fleet}`: this agent is in fleet `{own_fleet}`");
+                return Err(CallError::Field { field: "fleet", reason }.into());
+            }
+            let claim = Claim { node: Some(NodeId(id)), epoch: Some(epoch), ..claim };
+            let view = self.handles.fleet.authenticator().fleet_view();
+            let judgement = self
+                .handles
+                .fleet
+                .check_peer_membership(&view, &self.handles.clone_detector, &claim, incarnation)
+                .await;
+            let (verdict, reason) = match judgement.map_err(CallError::from)? {
+                Judgement::Member => (Verdict::Member, String::new()),
+                Judgement::Mine(non_member) => (Verdict::Unspecified, non_member.reason),
+                Judgement::Outcast(non_member) => {
+                    let verdict = match non_member.kind {
+                        NonMemberKind::Removed => Verdict::Removed,
+                        NonMemberKind::Copy => Verdict::Copy,
+                        NonMemberKind::Superseded => Verdict::Superseded,
+                    };
+                    (verdict, non_member.reason)
+                }
+            };
+            Ok(Response::new(wire::GreetResponse { verdict: verdict.into(), reason }))
+        }
+
+        async fn merge(
+            &self,
+            request: Request<wire::MergeRequest>,
+        ) -> Result<Response<wire::MergeResponse>, Status> {
+            check_sender(&request, request.get_ref().from)?;
+            local_journal_commit::handle_merge_request(&self.handles.fleet, request.get_ref())
+                .await?;
+            Ok(Response::new(wire::MergeResponse {}))
+        }
+
+        async fn resign(
+            &self,
+            request: Request<wire::ResignRequest>,
+        ) -> Result<Response<wire::ResignResponse>, Status> {
+            check_sender(&request, request.get_ref().id)?;
+            let deadline = CallContext::for_idempotent_call(&request).deadline;
+            self.handles
+                .fleet
+                .handle_shutdown_notice(
+                    &self.handles.voter_shutdown_notices,
+                    request.into_inner(),
+                    deadline,
+                )
+                .await?;
+            Ok(Response::new(wire::ResignResponse {}))
+        }
+
+        async fn consent(
+            &self,
+            request: Request<wire::ConsentRequest>,
+        ) -> Result<Response<wire::ConsentResponse>, Status> {
+            check_sender(&request, request.get_ref().id)?;
+            Ok(Response::new(
+                sole_voter_consent::handle_consent_request(
+                    &self.handles.fleet,
+                    request.into_inner(),
+                )
                 .await,
-        ))
-    }
-
-    async fn report_revert(
-        &self,
-        request: Request<wire::ReportRevertRequest>,
-    ) -> Result<Response<wire::ReportRevertResponse>, Status> {
-        check_sender(&request, request.get_ref().id)?;
-        routing_rollback::handle_revert_report(&self.handles.fleet, request.into_inner()).await?;
-        Ok(Response::new(wire::ReportRevertResponse {}))
-    }
-
-    async fn report_routes(
-        &self,
-        request: Request<wire::RouteReports>,
-    ) -> Result<Response<wire::ReportRoutesResponse>, Status> {
-        let fleet = &self.handles.fleet;
-        check_sender(&request, request.get_ref().node)?;
-        Ok(Response::new(director_heartbeat::handle_heartbeat(fleet, request.into_inner()).await?))
-    }
-
-    type WatchSelfStream = BoxStream<'static, Result<wire::SelfResponse, Status>>;
-
-    async fn watch_self(
-        &self,
-        request: Request<wire::SelfRequest>,
-    ) -> Result<Response<Self::WatchSelfStream>, Status> {
-        let Handles { fleet, reconcile_report, shutdown, .. } = &self.handles;
-        let reports = status_reports::stream_own_status(fleet.clone(), reconcile_report.clone())
-            .take_until(shutdown.clone().cancelled_owned())
-            .take_until(wait_for_access_loss(fleet, &request));
-        Ok(Response::new(reports.map(Ok).boxed()))
-    }
-
-    async fn status_reports(
-        &self,
-        _: Request<wire::StatusReportsRequest>,
-    ) -> Result<Response<wire::StatusReportsResponse>, Status> {
-        let reports = self.handles.fleet.current_reports().into_iter().collect();
-        Ok(Response::new(wire::StatusReportsResponse { reports }))
-    }
-
-    async fn ping(
-        &self,
-        request: Request<wire::PingRequest>,
-    ) -> Result<Response<wire::PingResponse>, Status> {
-        if let Some(hint) = request.get_ref().hint {
-            check_sender(&request, hint.node)?;
-            self.handles.hints.receive(hint);
+            ))
         }
-        let offer = self.handles.doctor.failover_readiness.borrow().paths.offer.clone();
-        let offer = offer.map(|offer| wire::SpareOffer {
-            incarnation: offer.incarnation.unwrap_or_default(),
-            addresses: offer.addresses.iter().map(ToString::to_string).collect(),
-        });
-        Ok(Response::new(wire::PingResponse { offer }))
-    }
 
-    async fn sync_log(
-        &self,
-        _: Request<wire::SyncLogRequest>,
-    ) -> Result<Response<wire::SyncLogResponse>, Status> {
-        Ok(Response::new(wire::SyncLogResponse { written: self.handles.fleet.raft.sync().await }))
-    }
-
-    async fn rejoin(
-        &self,
-        request: Request<wire::RejoinRequest>,
-    ) -> Result<Response<wire::RejoinResponse>, Status> {
-        Ok(Response::new(super::rejoin::authorize_rejoin(&self.handles.pki, request).await?))
-    }
-
-    async fn announce(
-        &self,
-        request: Request<wire::AnnounceRequest>,
-    ) -> Result<Response<wire::AnnounceResponse>, Status> {
-        let (fleet, message) = (&self.handles.fleet, request.get_ref());
-        if let Some(notice) = &message.notice {
-            check_sender(&request, notice.from)?;
-            fleet.handle_handover_notice(notice.clone());
-        } else if message.has_clients {
-            let (state, set) = (fleet.applied_state(), SetName::new(&message.failover_set));
-            self.handles.handover.observer.evidence.overrule_silence(state.document(), &set);
-        } else {
-            fleet.failback.record_manual_move(&SetName::new(&message.failover_set));
+        async fn report_revert(
+            &self,
+            request: Request<wire::ReportRevertRequest>,
+        ) -> Result<Response<wire::ReportRevertResponse>, Status> {
+            check_sender(&request, request.get_ref().id)?;
+            routing_rollback::handle_revert_report(&self.handles.fleet, request.into_inner())
+                .await?;
+            Ok(Response::new(wire::ReportRevertResponse {}))
         }
-        Ok(Response::new(wire::AnnounceResponse {}))
-    }
 
-    async fn probe(
-        &self,
-        request: Request<wire::ProbeRequest>,
-    ) -> Result<Response<wire::ProbeResponse>, Status> {
-        let request = request.into_inner();
-        Ok(Response::new(
-            probe_server::handle_probe_request(
-                &self.handles.fleet,
-                &self.handles.allowed_programs,
-                request,
+        async fn report_routes(
+            &self,
+            request: Request<wire::RouteReports>,
+        ) -> Result<Response<wire::ReportRoutesResponse>, Status> {
+            let fleet = &self.handles.fleet;
+            check_sender(&request, request.get_ref().node)?;
+            Ok(Response::new(
+                director_heartbeat::handle_heartbeat(fleet, request.into_inner()).await?,
+            ))
+        }
+
+        async fn watch_self(
+            &self,
+            request: Request<wire::SelfRequest>,
+        ) -> Result<Response<ResponseStream<wire::SelfResponse>>, Status> {
+            let Handles { fleet, reconcile_report, shutdown, .. } = &self.handles;
+            let reports =
+                status_reports::stream_own_status(fleet.clone(), reconcile_report.clone())
+                    .take_until(shutdown.clone().cancelled_owned())
+                    .take_until(wait_for_access_loss(fleet, &request));
+            Ok(Response::new(reports.map(Ok).boxed()))
+        }
+
+        async fn status_reports(
+            &self,
+            _: Request<wire::StatusReportsRequest>,
+        ) -> Result<Response<wire::StatusReportsResponse>, Status> {
+            let reports = self.handles.fleet.current_reports().into_iter().collect();
+            Ok(Response::new(wire::StatusReportsResponse { reports }))
+        }
+
+        async fn ping(
+            &self,
+            request: Request<wire::PingRequest>,
+        ) -> Result<Response<wire::PingResponse>, Status> {
+            if let Some(hint) = request.get_ref().hint {
+                check_sender(&request, hint.node)?;
+                self.handles.hints.receive(hint);
+            }
+            let offer = self.handles.doctor.failover_readiness.borrow().paths.offer.clone();
+            let offer = offer.map(|offer| wire::SpareOffer {
+                incarnation: offer.incarnation.unwrap_or_default(),
+                addresses: offer.addresses.iter().map(ToString::to_string).collect(),
+            });
+            Ok(Response::new(wire::PingResponse { offer }))
+        }
+
+        async fn sync_log(
+            &self,
+            _: Request<wire::SyncLogRequest>,
+        ) -> Result<Response<wire::SyncLogResponse>, Status> {
+            Ok(Response::new(wire::SyncLogResponse {
+                written: self.handles.fleet.raft.sync().await,
+            }))
+        }
+
+        async fn rejoin(
+            &self,
+            request: Request<wire::RejoinRequest>,
+        ) -> Result<Response<wire::RejoinResponse>, Status> {
+            Ok(Response::new(super::rejoin::authorize_rejoin(&self.handles.pki, request).await?))
+        }
+
+        async fn announce(
+            &self,
+            request: Request<wire::AnnounceRequest>,
+        ) -> Result<Response<wire::AnnounceResponse>, Status> {
+            let (fleet, message) = (&self.handles.fleet, request.get_ref());
+            if let Some(notice) = &message.notice {
+                check_sender(&request, notice.from)?;
+                fleet.handle_handover_notice(notice.clone());
+            } else if message.has_clients {
+                let (state, set) = (fleet.applied_state(), SetName::new(&message.failover_set));
+                self.handles.handover.observer.evidence.overrule_silence(state.document(), &set);
+            } else {
+                fleet.failback.record_manual_move(&SetName::new(&message.failover_set));
+            }
+            Ok(Response::new(wire::AnnounceResponse {}))
+        }
+
+        async fn probe(
+            &self,
+            request: Request<wire::ProbeRequest>,
+        ) -> Result<Response<wire::ProbeResponse>, Status> {
+            let request = request.into_inner();
+            Ok(Response::new(
+                probe_server::handle_probe_request(
+                    &self.handles.fleet,
+                    &self.handles.allowed_programs,
+                    request,
+                )
+                .await?,
+            ))
+        }
+
+        async fn second_opinion(
+            &self,
+            request: Request<wire::SecondOpinionRequest>,
+        ) -> Result<Response<wire::ProbeResponse>, Status> {
+            let (fleet, programs) = (&self.handles.fleet, &self.handles.allowed_programs);
+            Ok(Response::new(
+                probe_server::second_opinion(fleet, programs, request.get_ref()).await?,
+            ))
+        }
+
+        async fn foresee(
+            &self,
+            request: Request<wire::ForeseeRequest>,
+        ) -> Result<Response<wire::ForeseeResponse>, Status> {
+            let wire::ForeseeRequest { entry, revision } = request.into_inner();
+            let node =
+                dry_run::preview_entry(&self.handles.kernel_reader, &entry, revision).await?;
+            Ok(Response::new(wire::ForeseeResponse { node: Some(node) }))
+        }
+
+        async fn preview_details(
+            &self,
+            request: Request<wire::PreviewDetailsRequest>,
+        ) -> Result<Response<wire::PreviewDetailsResponse>, Status> {
+            Ok(Response::new(
+                preview_details::read(&self.handles.fleet, request.into_inner()).await,
+            ))
+        }
+
+        async fn try_change(
+            &self,
+            request: Request<wire::TryChangeRequest>,
+        ) -> Result<Response<wire::TryChangeResponse>, Status> {
+            let (fleet, programs) = (&self.handles.fleet, &self.handles.allowed_programs);
+            Ok(Response::new(
+                try_change::handle_request(fleet, programs, request.into_inner()).await?,
+            ))
+        }
+
+        async fn recall(
+            &self,
+            request: Request<wire::RecallRequest>,
+        ) -> Result<Response<wire::RecallResponse>, Status> {
+            Ok(Response::new(change_trace::local_spans(&self.handles.traces, request.get_ref())))
+        }
+
+        async fn enrol(
+            &self,
+            request: Request<wire::EnrolRequest>,
+        ) -> Result<Response<wire::EnrolResponse>, Status> {
+            let Handles { pki, joins, .. } = &self.handles;
+            Ok(Response::new(enrolment::enrol_node(pki, joins, request).await?))
+        }
+
+        async fn renew(
+            &self,
+            request: Request<wire::RenewRequest>,
+        ) -> Result<Response<wire::RenewResponse>, Status> {
+            Ok(Response::new(enrolment::renew_node_certificate(&self.handles.pki, &request)?))
+        }
+
+        async fn fetch_lease_key(
+            &self,
+            request: Request<wire::FetchLeaseKeyRequest>,
+        ) -> Result<Response<wire::FetchLeaseKeyResponse>, Status> {
+            Ok(Response::new(ca::fetch_lease_key(&self.handles.pki, request.get_ref())?))
+        }
+
+        async fn entrust(
+            &self,
+            request: Request<wire::EntrustRequest>,
+        ) -> Result<Response<wire::EntrustResponse>, Status> {
+            Ok(Response::new(enrolment::share_ca_key(&self.handles.pki, &request)?))
+        }
+
+        async fn compare(
+            &self,
+            request: Request<wire::CompareRequest>,
+        ) -> Result<Response<wire::CompareResponse>, Status> {
+            let digests = parse_connection_digests(request.get_ref())?;
+            let doing = "compare the IPVS connections";
+            let result = failback::synced_connections::handle_compare_request(
+                digests,
+                failback::synced_connections::max_entries(request.get_ref()),
             )
-            .await?,
-        ))
-    }
+            .await;
+            Ok(Response::new(
+                result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))?,
+            ))
+        }
 
-    async fn second_opinion(
-        &self,
-        request: Request<wire::SecondOpinionRequest>,
-    ) -> Result<Response<wire::ProbeResponse>, Status> {
-        let (fleet, programs) = (&self.handles.fleet, &self.handles.allowed_programs);
-        Ok(Response::new(probe_server::second_opinion(fleet, programs, request.get_ref()).await?))
-    }
+        async fn send_syns(
+            &self,
+            request: Request<wire::SendSynsRequest>,
+        ) -> Result<Response<wire::SendSynsResponse>, Status> {
+            let response = self.handles.data_path.send_syns(request.into_inner()).await;
+            response.map(Response::new).ok_or_else(|| {
+                Status::failed_precondition("cannot probe these addresses from here")
+            })
+        }
 
-    async fn foresee(
-        &self,
-        request: Request<wire::ForeseeRequest>,
-    ) -> Result<Response<wire::ForeseeResponse>, Status> {
-        let wire::ForeseeRequest { entry, revision } = request.into_inner();
-        let node = dry_run::preview_entry(&self.handles.kernel_reader, &entry, revision).await?;
-        Ok(Response::new(wire::ForeseeResponse { node: Some(node) }))
+        async fn order(
+            &self,
+            request: Request<wire::OrderRequest>,
+        ) -> Result<Response<wire::OrderResponse>, Status> {
+            let doing = "read the order of real servers";
+            let result = hash_scheduler_sync::handle_order_request(
+                &self.handles.hash_scheduler_sync,
+                &request.into_inner(),
+            )
+            .await;
+            Ok(Response::new(
+                result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))?,
+            ))
+        }
     }
-
-    async fn preview_details(
-        &self,
-        request: Request<wire::PreviewDetailsRequest>,
-    ) -> Result<Response<wire::PreviewDetailsResponse>, Status> {
-        Ok(Response::new(preview_details::read(&self.handles.fleet, request.into_inner()).await))
-    }
-
-    async fn try_change(
-        &self,
-        request: Request<wire::TryChangeRequest>,
-    ) -> Result<Response<wire::TryChangeResponse>, Status> {
-        let (fleet, programs) = (&self.handles.fleet, &self.handles.allowed_programs);
-        Ok(Response::new(try_change::handle_request(fleet, programs, request.into_inner()).await?))
-    }
-
-    async fn recall(
-        &self,
-        request: Request<wire::RecallRequest>,
-    ) -> Result<Response<wire::RecallResponse>, Status> {
-        Ok(Response::new(change_trace::local_spans(&self.handles.traces, request.get_ref())))
-    }
-
-    async fn enrol(
-        &self,
-        request: Request<wire::EnrolRequest>,
-    ) -> Result<Response<wire::EnrolResponse>, Status> {
-        let Handles { pki, joins, .. } = &self.handles;
-        Ok(Response::new(enrolment::enrol_node(pki, joins, request).await?))
-    }
-
-    async fn renew(
-        &self,
-        request: Request<wire::RenewRequest>,
-    ) -> Result<Response<wire::RenewResponse>, Status> {
-        Ok(Response::new(enrolment::renew_node_certificate(&self.handles.pki, &request)?))
-    }
-
-    async fn fetch_lease_key(
-        &self,
-        request: Request<wire::FetchLeaseKeyRequest>,
-    ) -> Result<Response<wire::FetchLeaseKeyResponse>, Status> {
-        Ok(Response::new(ca::fetch_lease_key(&self.handles.pki, request.get_ref())?))
-    }
-
-    async fn entrust(
-        &self,
-        request: Request<wire::EntrustRequest>,
-    ) -> Result<Response<wire::EntrustResponse>, Status> {
-        Ok(Response::new(enrolment::share_ca_key(&self.handles.pki, &request)?))
-    }
-
-    async fn compare(
-        &self,
-        request: Request<wire::CompareRequest>,
-    ) -> Result<Response<wire::CompareResponse>, Status> {
-        let digests = parse_connection_digests(request.get_ref())?;
-        let doing = "compare the IPVS connections";
-        let result = failback::synced_connections::handle_compare_request(
-            digests,
-            failback::synced_connections::max_entries(request.get_ref()),
-        )
-        .await;
-        Ok(Response::new(
-            result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))?,
-        ))
-    }
-
-    async fn send_syns(
-        &self,
-        request: Request<wire::SendSynsRequest>,
-    ) -> Result<Response<wire::SendSynsResponse>, Status> {
-        let response = self.handles.data_path.send_syns(request.into_inner()).await;
-        response
-            .map(Response::new)
-            .ok_or_else(|| Status::failed_precondition("cannot probe these addresses from here"))
-    }
-
-    async fn order(
-        &self,
-        request: Request<wire::OrderRequest>,
-    ) -> Result<Response<wire::OrderResponse>, Status> {
-        let doing = "read the order of real servers";
-        let result = hash_scheduler_sync::handle_order_request(
-            &self.handles.hash_scheduler_sync,
-            &request.into_inner(),
-        )
-        .await;
-        Ok(Response::new(
-            result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))?,
-        ))
-    }
-}
+);
