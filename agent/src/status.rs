@@ -62,7 +62,7 @@ use causes::Evidence;
 pub(crate) use historical_status::past_status;
 use services::{add_service_warnings, count_unchecked_real_servers, service_status};
 use sole_voter::{demotion_warning, stop_warning};
-use warnings::{Topic, Warnings};
+use warnings::{Assessment, Topic, Warnings};
 
 /// Builds the status of the whole fleet.
 #[must_use]
@@ -301,11 +301,12 @@ fn collect_warnings(
         &interfaces,
     );
     if let Some(own) = state.member(raft.id).filter(|_| !status.quorum && raft.voters.is_empty()) {
-        warnings.set_context(Severity::Trouble, "lvsctl status  # on another node");
-        warnings.push(format!(
+        let assessment = Assessment::trouble("lvsctl status  # on another node");
+        let line = format!(
             "{} has not received the fleet's state: the leader must reach it at TCP {}, and it must reach the leader",
             own.name, own.grpc
-        ));
+        );
+        warnings.push(&assessment, line);
     } else if !status.quorum {
         let reachable_voters =
             raft.voters.iter().filter(|id| matches!(responses.get(id), Some(Ok(_)))).count();
@@ -315,10 +316,12 @@ fn collect_warnings(
         } else {
             (Topic::NoQuorum, "no quorum")
         };
-        warnings.set_context(Severity::Trouble, "lvsctl vip status");
-        warnings.push_about(topic, format!(
-            "{description}: {reachable_voters} of {voters} voters are reachable; the document cannot be changed until a leader is elected"
-        ));
+        let assessment = Assessment::trouble("lvsctl vip status");
+        let line = format!(
+            "{description}: {reachable_voters} of {voters} voters are reachable; the document cannot be changed until \
+             a leader is elected"
+        );
+        warnings.push_about(&assessment, topic, line);
     }
     vip_groups::add_holder_warnings(&mut warnings, state, responses, facts, &status.vips);
     directors::add_vip_group_warnings(&mut warnings, state, responses, facts, &status.vips);
@@ -327,7 +330,7 @@ fn collect_warnings(
     for member in state.members() {
         let (name, address) = (&member.name, member.grpc);
         // An unreachable node must be diagnosed locally.
-        warnings.set_context(Severity::Trouble, format!("lvsctl doctor --local  # on {name}"));
+        let assessment = Assessment::trouble(format!("lvsctl doctor --local  # on {name}"));
         match responses.get(&member.id) {
             Some(Ok(_)) => {}
             Some(Err(reason)) => {
@@ -339,29 +342,29 @@ fn collect_warnings(
                          {SECOND_INIT}"
                     );
                 }
-                warnings.push_about(Topic::Unreachable(name.clone()), line);
+                warnings.push_about(&assessment, Topic::Unreachable(name.clone()), line);
                 if let Some(sign) = liveness_evidence(&impact.fleet_view, responses, member.id) {
                     let port = address.port();
                     let line =
                         format!("{name} {sign}, but TCP {port} is unreachable: check the firewall");
-                    warnings.push_about(Topic::SignOfLife(name.clone()), line);
+                    warnings.push_about(&assessment, Topic::SignOfLife(name.clone()), line);
                 }
                 if let Some(line) = demotion_warning(state, raft, member) {
-                    warnings.push_about(Topic::Node(name.clone()), line);
+                    warnings.push_about(&assessment, Topic::Node(name.clone()), line);
                 }
             }
             None => {
                 let line = format!("node {name} ({address}) was not queried");
-                warnings.push_about(Topic::Unreachable(name.clone()), line);
+                warnings.push_about(&assessment, Topic::Unreachable(name.clone()), line);
             }
         }
     }
     found_services::add_warnings(&mut warnings, status, responses);
     add_service_warnings(&mut warnings, services, facts);
     addressing::add_document_warnings(&mut warnings, state, &interfaces);
-    warnings.set_context(Severity::Trouble, "lvsctl doctor --all");
+    let assessment = Assessment::trouble("lvsctl doctor --all");
     for BrokenLink { nodes, port, warning } in impact.broken_links() {
-        warnings.push_about(Topic::BrokenLink { nodes, port }, warning);
+        warnings.push_about(&assessment, Topic::BrokenLink { nodes, port }, warning);
     }
     // A strict pair gets its own warning, which includes the remedy.
     if raft.voters.len() != 2 || no_quorum_policy_warning(state.document(), state, raft).is_none() {
@@ -371,52 +374,54 @@ fn collect_warnings(
         let v1::PoolStatus { name, source, state, reason, .. } = pool;
         let is_paused = pool.sync_state() == Some(SyncState::Paused);
         let reader = if status.quorum { &status.leader } else { "the holder" };
-        warnings.set_context(Severity::Trouble, format!("journalctl -u lvs-agent  # on {reader}"));
+        let assessment = Assessment::trouble(format!("journalctl -u lvs-agent  # on {reader}"));
         let line = format!("pool {name}: its {source} discovery source is {state}: {reason}");
-        warnings.push_about(if is_paused { Topic::NeedsLeader } else { Topic::Other }, line);
+        let topic = if is_paused { Topic::NeedsLeader } else { Topic::Other };
+        warnings.push_about(&assessment, topic, line);
     }
     directors::add_drain_causes(&mut warnings, state, &status.nodes);
     directors::add_director_warnings(&mut warnings, state, responses, impact);
-    warnings.set_context(Severity::Note, "lvsctl doctor --all");
+    let assessment = Assessment::note("lvsctl doctor --all");
     for note in director_differences(state, responses) {
-        warnings.push_cause_only(Topic::Other, note.what);
+        warnings.push_cause_only(&assessment, Topic::Other, note.what);
     }
-    warnings.set_context(Severity::Trouble, "lvsctl ipvs list --all");
-    warnings.extend(hash_table_warnings(state, responses));
-    warnings.set_context(Severity::Note, "lvsctl ca status");
-    warnings.extend(blocked_rotation_warnings(state, responses));
+    let assessment = Assessment::trouble("lvsctl ipvs list --all");
+    warnings.extend(&assessment, hash_table_warnings(state, responses));
+    let assessment = Assessment::note("lvsctl ca status");
+    warnings.extend(&assessment, blocked_rotation_warnings(state, responses));
     for node in &status.nodes {
-        warnings.set_context(Severity::Trouble, format!("lvsctl doctor {}", node.name));
+        let assessment = Assessment::trouble(format!("lvsctl doctor {}", node.name));
         for reason in &node.warnings {
             let topic = Topic::Reported { node: node.name.clone(), reason: reason.clone() };
-            warnings.push_about(topic, format!("{}: {reason}", node.name));
+            warnings.push_about(&assessment, topic, format!("{}: {reason}", node.name));
         }
-        warnings.set_context(Severity::Note, format!("lvsctl ipvs list --node {}", node.name));
+        let assessment = Assessment::note(format!("lvsctl ipvs list --node {}", node.name));
         for key in &node.foreign {
             let line = format!(
                 "{}: IPVS service {key} is not managed by lvsmesh and is left unchanged",
                 node.name
             );
-            warnings.push_about(Topic::Node(node.name.clone()), line);
+            warnings.push_about(&assessment, Topic::Node(node.name.clone()), line);
         }
         if node.drift_repaired > 0 {
             let (name, count, last) = (&node.name, node.drift_repaired, &node.last_drift);
-            warnings.set_context(Severity::Note, "lvsctl events");
-            warnings.push_about(Topic::Node(name.clone()), format!(
+            let assessment = Assessment::note("lvsctl events");
+            let line = format!(
                 "{name}: {count} external kernel changes reverted since the agent started, last: {last}"
-            ));
+            );
+            warnings.push_about(&assessment, Topic::Node(name.clone()), line);
         }
     }
     for (id, response) in successful_responses(responses) {
         let Some(Member { name, .. }) = state.member(id) else { continue };
-        warnings.set_context(Severity::Note, format!("lvsctl doctor {name}"));
+        let assessment = Assessment::note(format!("lvsctl doctor {name}"));
         for note in &response.notes {
-            warnings.push_about(Topic::Node(name.clone()), format!("{name}: {note}"));
+            warnings.push_about(&assessment, Topic::Node(name.clone()), format!("{name}: {note}"));
         }
     }
-    warnings.set_context(Severity::Note, ADD_DIRECTOR_COMMAND);
-    warnings.extend(only_director_note(state));
-    warnings.set_context(Severity::Note, "lvsctl get");
+    let assessment = Assessment::note(ADD_DIRECTOR_COMMAND);
+    warnings.extend(&assessment, only_director_note(state));
+    let assessment = Assessment::note("lvsctl get");
     for vip in &state.declared_document().vips {
         let preferred = vip.preference.iter().map(|name| ("preference", name));
         for (key, name) in preferred.chain(vip.directors.iter().map(|name| ("directors", name))) {
@@ -427,15 +432,15 @@ fn collect_warnings(
                 } else {
                     "an unknown node"
                 };
-                warnings
-                    .push(format!("VIP group {}: `{key}` lists {description}: {name}", vip.name));
+                let line = format!("VIP group {}: `{key}` lists {description}: {name}", vip.name);
+                warnings.push(&assessment, line);
             }
         }
     }
-    if state.document().fleet.no_quorum == NoQuorum::Strict {
-        warnings.set_context(Severity::Note, "lvsctl fleet set no_quorum=auto");
-    }
-    warnings.extend(no_quorum_policy_warning(state.document(), state, raft));
+    let is_strict = state.document().fleet.no_quorum == NoQuorum::Strict;
+    let command = if is_strict { "lvsctl fleet set no_quorum=auto" } else { "lvsctl get" };
+    let assessment = Assessment::note(command);
+    warnings.extend(&assessment, no_quorum_policy_warning(state.document(), state, raft));
     warnings
 }
 

@@ -9,7 +9,7 @@ use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
-use super::warnings::{Topic, Warnings};
+use super::warnings::{Assessment, Topic, Warnings};
 use crate::fleet::member_interfaces::{MemberInterfaces, Misplacement};
 use crate::fleet::node_status::{NodeResponses, successful_responses};
 use crate::raft::RaftStatus;
@@ -40,12 +40,12 @@ pub(super) fn add_document_warnings(
     for Misplacement { line, command } in
         document.held().flat_map(|it| members.misplacements(document, it))
     {
-        warnings.set_context(Severity::Trouble, command);
-        warnings.push(line);
+        let assessment = Assessment::trouble(command);
+        warnings.push(&assessment, line);
     }
     for (name, finding) in members.unregistered_servers(&UnmanagedServers::new(state, document)) {
-        warnings.set_context(Severity::Trouble, format!("lvsctl doctor {name}"));
-        warnings.push(finding.what);
+        let assessment = Assessment::trouble(format!("lvsctl doctor {name}"));
+        warnings.push(&assessment, finding.what);
     }
 }
 
@@ -69,15 +69,16 @@ pub(super) fn add_lost_address_warnings(
         let line =
             format!("{name} is registered with address {address}, which its machine does not have");
         if *id != raft.id || !is_cut_off || !missing.contains(&grpc.ip()) {
-            warnings.set_context(Severity::Note, format!("lvsctl doctor {name}"));
-            warnings.push_about(Topic::Node(name.clone()), line);
+            let assessment = Assessment::note(format!("lvsctl doctor {name}"));
+            warnings.push_about(&assessment, Topic::Node(name.clone()), line);
             continue;
         }
         let severity = if has_quorum { Severity::Trouble } else { Severity::Outage };
         let findings = lost_address_findings(name, roles, addresses, interfaces);
         let next_step = findings.into_iter().next().map(|it| it.remedy).unwrap_or_default();
-        warnings.set_context(severity, "lvsctl doctor --local");
+        let assessment = Assessment::new(severity, "lvsctl doctor --local");
         warnings.push_about(
+            &assessment,
             Topic::LostAddress { node: name.clone(), next_step },
             line + ", so no other node reaches it",
         );

@@ -16,7 +16,7 @@ use lvsmesh_proto::internal::v1::{Opinion, SelfResponse};
 use lvsmesh_proto::v1;
 
 use super::summary::{join_names, vips_of};
-use super::warnings::{Topic, Warnings};
+use super::warnings::{Assessment, Topic, Warnings};
 use crate::fleet::failure_impact::{FailureImpact, single_point_warning};
 use crate::fleet::node_status::{NodeResponses, set_ineligibility, successful_responses};
 use crate::fleet::set_holders::group_holder;
@@ -33,10 +33,10 @@ pub(super) fn add_vip_group_warnings(
     for (vip, v1::VipStatus { name, holder, silent, .. }) in groups {
         let Some((id, response)) = group_holder(vip, responses) else { continue };
         if let Some(reason) = response.fitness.as_ref().and_then(|it| it.unclaimable.get(name)) {
-            warnings.set_context(Severity::Outage, format!("lvsctl doctor {holder}"));
+            let assessment = Assessment::outage(format!("lvsctl doctor {holder}"));
             let effect = format!("VIP group {name} is not served by its holder {holder}");
             let line = format!("{effect}: {reason}");
-            warnings.push_about(Topic::fault(holder, reason, effect), line);
+            warnings.push_about(&assessment, Topic::fault(holder, reason, effect), line);
             continue;
         }
         let has_no_other_warning = |reason: &Reason| {
@@ -46,7 +46,7 @@ pub(super) fn add_vip_group_warnings(
             )
         };
         if let Some(reason) = facts.of_group(name).filter(has_no_other_warning) {
-            warnings.set_context(Severity::Outage, format!("lvsctl doctor {holder}"));
+            let assessment = Assessment::outage(format!("lvsctl doctor {holder}"));
             let topic = if let Reason::TrackedItemFails(fault) = &reason {
                 Topic::fault(
                     holder,
@@ -61,20 +61,21 @@ pub(super) fn add_vip_group_warnings(
             } else {
                 Topic::Node(holder.clone())
             };
-            warnings.push_about(topic, format!("VIP group {name} may be down: {reason}"));
+            let line = format!("VIP group {name} may be down: {reason}");
+            warnings.push_about(&assessment, topic, line);
         }
         let missing_adverts = successful_responses(responses).filter(|(other, status)| {
             *other != id && !silent && status.unadvertised.contains(name)
         });
         for member in missing_adverts.filter_map(|(other, _)| state.member(other)) {
-            warnings.set_context(Severity::Trouble, format!("lvsctl doctor {}", member.name));
+            let assessment = Assessment::trouble(format!("lvsctl doctor {}", member.name));
             let line = format!(
                 "VIP group {name}: {} receives no VRRP adverts from {holder}; one of them may be cut off from {}",
                 member.name,
                 vip.separate_advert_interface()
                     .map_or("the clients".to_owned(), |it| format!("the network on {it}"))
             );
-            warnings.push_about(Topic::Node(member.name.clone()), line);
+            warnings.push_about(&assessment, Topic::Node(member.name.clone()), line);
         }
     }
 }
@@ -85,6 +86,7 @@ pub(super) fn add_single_point_warnings(
     state: &State,
     impact: &FailureImpact<'_>,
 ) {
+    let assessment = Assessment::trouble("lvsctl doctor --all");
     for (reason, nodes) in impact.single_points_of_failure() {
         let member = nodes.first().and_then(|name| state.member_by_name(name));
         let redundant = impact.views().filter(|view| set_directors(state, &view.set).len() > 1);
@@ -94,8 +96,8 @@ pub(super) fn add_single_point_warnings(
             Topic::SinglePoint { set: set.clone(), nodes: nodes.join(" or "), outage }
         });
         let line = single_point_warning(&nodes, &reason);
-        warnings.push_about(topics.next().unwrap_or(Topic::Other), line.clone());
-        topics.for_each(|topic| warnings.push_cause_only(topic, line.clone()));
+        warnings.push_about(&assessment, topics.next().unwrap_or(Topic::Other), line.clone());
+        topics.for_each(|topic| warnings.push_cause_only(&assessment, topic, line.clone()));
     }
 }
 
@@ -125,9 +127,9 @@ pub(super) fn add_director_warnings(
             .filter(|_| may_hold != Some(false))
             .and_then(|health_view| HealthView::from(health_view).describe())
         {
-            warnings.set_context(Severity::Trouble, format!("lvsctl doctor {}", member.name));
+            let assessment = Assessment::trouble(format!("lvsctl doctor {}", member.name));
             let line = format!("director {} {difference}", member.name);
-            warnings.push_about(Topic::Node(member.name.clone()), line);
+            warnings.push_about(&assessment, Topic::Node(member.name.clone()), line);
         }
     }
     for view in
@@ -135,9 +137,9 @@ pub(super) fn add_director_warnings(
     {
         add_ranking_notes(warnings, state, view);
     }
-    warnings.set_context(Severity::Note, "lvsctl vip status");
+    let assessment = Assessment::note("lvsctl vip status");
     for (_, note) in no_standby_notes(state) {
-        warnings.push_cause_only(Topic::Other, note.what);
+        warnings.push_cause_only(&assessment, Topic::Other, note.what);
     }
 }
 
@@ -150,9 +152,9 @@ pub(super) fn add_drain_causes(warnings: &mut Warnings, state: &State, nodes: &[
         let Some(drain) = state.routes().drains.get(name) else { continue };
         let holds = node.director_state() == Some(DirectorState::Holder);
         let severity = if holds { Severity::Trouble } else { Severity::Note };
-        warnings.set_context(severity, format!("lvsctl undrain {option}{name}"));
+        let assessment = Assessment::new(severity, format!("lvsctl undrain {option}{name}"));
         let line = format!("since {}, director {name} is {drain}", text::time(drain.unix_ms));
-        warnings.push_cause_only(Topic::Drained(name.clone()), line);
+        warnings.push_cause_only(&assessment, Topic::Drained(name.clone()), line);
     }
 }
 
@@ -177,10 +179,10 @@ fn add_ineligibility_warnings(
             1 => format!("failover set {}", sets[0]),
             _ => format!("failover sets {}", join_names(&sets)),
         };
-        warnings.set_context(Severity::Trouble, format!("lvsctl doctor {}", member.name));
+        let assessment = Assessment::trouble(format!("lvsctl doctor {}", member.name));
         let effect = format!("director {} cannot hold {object}", member.name);
         let line = format!("{effect}: {reason}");
-        warnings.push_about(Topic::fault(&member.name, reason, effect), line);
+        warnings.push_about(&assessment, Topic::fault(&member.name, reason, effect), line);
     }
 }
 
@@ -200,14 +202,14 @@ fn add_ranking_notes(warnings: &mut Warnings, state: &State, view: &FleetView) {
         // Real server and log faults have their own warnings.
         let deficit = view.deficit(node, best_view);
         if let Some(deficit) = deficit.filter(|it| it.criterion < Criterion::RealServers) {
-            warnings.set_context(Severity::Note, "lvsctl vip status");
+            let assessment = Assessment::note("lvsctl vip status");
             let effect = format!("director {} ranks below {}{in_set}", member.name, best.name);
             let line = format!("{effect}: {}", deficit.reason);
             let topic = match deficit.criterion == Criterion::Drained {
                 true => Topic::DrainEffect { node: member.name.clone(), effect },
                 false => Topic::fault(&member.name, &deficit.reason, effect),
             };
-            warnings.push_about(topic, line);
+            warnings.push_about(&assessment, topic, line);
         }
     }
 }

@@ -7,8 +7,7 @@ use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 
-use super::Severity;
-use super::warnings::{Topic, Warnings};
+use super::warnings::{Assessment, Topic, Warnings};
 use crate::fleet::node_status::{NodeResponses, format_service_key, successful_responses};
 
 /// Maximum number of services that a line names, and of changes that are listed for a VIP group.
@@ -148,13 +147,13 @@ pub(super) fn add_warnings(
         if found.len() > MAX_LISTED {
             names.push(format!("and {} more", found.len() - MAX_LISTED));
         }
-        warnings.set_context(Severity::Note, format!("lvsctl ipvs list --node {}", node.name));
+        let assessment = Assessment::note(format!("lvsctl ipvs list --node {}", node.name));
         let line = format!(
             "{}: found IPVS services are left to another VRRP daemon until the takeover: {}",
             node.name,
             names.join(", ")
         );
-        warnings.push_about(Topic::Node(node.name.clone()), line);
+        warnings.push_about(&assessment, Topic::Node(node.name.clone()), line);
     }
     for vip in &status.vips {
         // A routed group has no master, and a keepalived without VRRP may have the VIP on any interface.
@@ -163,22 +162,24 @@ pub(super) fn add_warnings(
             status.nodes.iter().find(has_table).filter(|_| vip.trial.is_some())
         };
         let Some(node) = master_node(&vip.name, responses).or_else(any_table) else { continue };
-        warnings.set_context(Severity::Trouble, format!("lvsctl ipvs list --node {}", node.name));
+        let assessment = Assessment::trouble(format!("lvsctl ipvs list --node {}", node.name));
         let missing = found_in(node, &vip.name).filter(|it| !it.exists).take(MAX_LISTED);
-        warnings.extend(missing.map(|it| match vip.trial {
+        let lines = missing.map(|it| match vip.trial {
             Some(_) => format!("{}: a takeover would add the service", it.service),
             None => format!(
                 "{}: the VRRP daemon on {} has the VIP, but no such IPVS service",
                 it.service, node.name
             ),
-        }));
+        });
+        warnings.extend(&assessment, lines);
         let mut changes = found_in(node, &vip.name).flat_map(|found| {
             found.changes.iter().map(|change| format!("{}: a takeover {change}", found.service))
         });
-        warnings.extend(changes.by_ref().take(MAX_LISTED));
+        warnings.extend(&assessment, changes.by_ref().take(MAX_LISTED));
         if changes.next().is_some() {
-            warnings.set_context(Severity::Trouble, "lvsctl status -o json");
-            warnings.push(format!("VIP group {}: a takeover would make more changes", vip.name));
+            let assessment = Assessment::trouble("lvsctl status -o json");
+            let line = format!("VIP group {}: a takeover would make more changes", vip.name);
+            warnings.push(&assessment, line);
         }
     }
 }

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::{HistoricalState, State};
-use lvsmesh_proto::internal::status::{DirectorState, Severity};
+use lvsmesh_proto::internal::status::DirectorState;
 use lvsmesh_proto::v1;
 
 use super::causes::Evidence;
 use super::summary::{summarize, vips_of};
-use super::warnings::Warnings;
+use super::warnings::{Assessment, Warnings};
 use super::{add_service_warnings, routed_vips, service_status};
 use crate::fleet::node_status::{NodeResponses, base_node_status};
 use crate::raft::RaftStatus;
@@ -76,11 +76,11 @@ pub(crate) fn past_status(
     }
 
     let mut warnings = Warnings::default();
-    warnings.set_context(Severity::Outage, "");
     let unheld = sets.iter().filter(|set| past.holder_of(set).is_none());
-    warnings.extend(unheld.map(|set| format!("no node held {}", vips_of(document, set))));
-    warnings.set_context(Severity::Trouble, "");
-    warnings.extend(past.silent.iter().map(|name| format!("node {name} was unreachable")));
+    let lines = unheld.map(|set| format!("no node held {}", vips_of(document, set)));
+    warnings.extend(&Assessment::outage(""), lines);
+    let lines = past.silent.iter().map(|name| format!("node {name} was unreachable"));
+    warnings.extend(&Assessment::trouble(""), lines);
     add_service_warnings(&mut warnings, &views, &facts);
     let (raft, responses) = (&RaftStatus::default(), &NodeResponses::new());
     let evidence =

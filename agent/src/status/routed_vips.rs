@@ -11,7 +11,7 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 
-use super::warnings::{Topic, Warnings};
+use super::warnings::{Assessment, Topic, Warnings};
 use crate::fleet::node_status::{NodeResponses, format_service_key};
 use crate::fleet::route_announcement_status::{director_routes, forwarding_directors};
 
@@ -68,16 +68,18 @@ pub(super) fn add_warnings(
     let mut unready = BTreeMap::<[&str; 3], Vec<&str>>::new();
     for (name, routed) in vips.iter().filter_map(|vip| Some((&vip.name, vip.routed.as_ref()?))) {
         if let Some(reason) = facts.of_group(name).filter(|it| it.level() > Level::Degraded) {
-            warnings.set_context(
-                if reason.level() == Level::Down { Severity::Outage } else { Severity::Trouble },
-                "lvsctl vip status",
-            );
-            warnings.push(format!("VIP group {name}: {reason}"));
+            let severity =
+                if reason.level() == Level::Down { Severity::Outage } else { Severity::Trouble };
+            let assessment = Assessment::new(severity, "lvsctl vip status");
+            warnings.push(&assessment, format!("VIP group {name}: {reason}"));
         }
-        warnings.set_context(Severity::Trouble, "lvsctl vip status");
-        warnings.extend(directors_without_traffic(&routed.directors).map(|director| {
-            format!("VIP group {name}: {director} is ready but gets almost no packets; the router may reject its route")
-        }));
+        let assessment = Assessment::trouble("lvsctl vip status");
+        for director in directors_without_traffic(&routed.directors) {
+            let line = format!(
+                "VIP group {name}: {director} is ready but gets almost no packets; the router may reject its route"
+            );
+            warnings.push(&assessment, line);
+        }
         for it in routed.directors.iter().filter(|it| !it.drained) {
             let announcement = it.route().map(|route| route.effective());
             if announcement != Some(Announcement::Ready) {
@@ -93,21 +95,27 @@ pub(super) fn add_warnings(
         }
     }
     for ([director, announcement, reason], groups) in unready {
-        warnings.set_context(Severity::Trouble, format!("lvsctl doctor {director}"));
+        let assessment = Assessment::trouble(format!("lvsctl doctor {director}"));
         let line = format!(
             "VIP group {}: the route of {director} is {announcement}: {reason}",
             groups.join(", ")
         );
-        warnings.push_about(Topic::Node(director.to_owned()), line);
+        warnings.push_about(&assessment, Topic::Node(director.to_owned()), line);
     }
-    warnings.set_context(Severity::Trouble, "lvsctl get");
+    let assessment = Assessment::trouble("lvsctl get");
     for vip in state.document().routed() {
         let unknown_directors = vip
             .routed
             .directors
             .iter()
             .filter(|name| !state.member_by_name(name).is_some_and(Member::is_director));
-        warnings.extend(unknown_directors.map(|name| format!("VIP group {}: `routed.directors` names {name}, which is not a director of the fleet", vip.name)));
+        for name in unknown_directors {
+            let line = format!(
+                "VIP group {}: `routed.directors` names {name}, which is not a director of the fleet",
+                vip.name
+            );
+            warnings.push(&assessment, line);
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::{RealServerState, Severity};
 use lvsmesh_proto::v1;
 
-use super::warnings::Warnings;
+use super::warnings::{Assessment, Warnings};
 use crate::fleet::fleet_service_health::health_checker_status;
 use crate::fleet::node_status::{NodeResponses, format_service_key};
 use crate::raft::RaftStatus;
@@ -99,7 +99,7 @@ pub(super) fn add_service_warnings(
     facts: &Facts,
 ) {
     for view in services {
-        warnings.is_about_trial = facts.trials.contains_key(&view.vip);
+        let is_on_trial = facts.trials.contains_key(&view.vip);
         // VIP groups, real servers and health checks have their own warnings.
         let is_service_reason = |it: &&Reason| {
             !it.is_about_vip()
@@ -110,41 +110,39 @@ pub(super) fn add_service_warnings(
                         | Reason::Unchecked { .. }
                 )
         };
-        let command = format!("lvsctl explain {}", view.name);
-        warnings.set_context(Severity::Trouble, &command);
         for reason in facts.verdict(view).0.iter().filter(is_service_reason) {
             let weight =
                 if reason.level() == Level::Down { Severity::Outage } else { Severity::Trouble };
             let verb = if matches!(reason, Reason::Path(_)) { "probe" } else { "explain" };
-            warnings.set_context(weight, format!("lvsctl {verb} {}", view.name));
-            warnings.push(reason.describe_for_service(&view.name));
+            let command = format!("lvsctl {verb} {}", view.name);
+            let assessment = Assessment::new(weight, command).about_trial(is_on_trial);
+            warnings.push(&assessment, reason.describe_for_service(&view.name));
         }
-        if facts.paths.contains_key(&view.name) {
-            warnings.set_context(Severity::Trouble, &command);
-        }
-        warnings.add_real_server_warnings(&view.name, view.real_servers.iter());
-        add_spare_family_note(warnings, view);
+        warnings.add_real_server_warnings(&view.name, is_on_trial, view.real_servers.iter());
+        add_spare_family_note(warnings, view, is_on_trial);
     }
     for view in services {
-        warnings.is_about_trial = facts.trials.contains_key(&view.vip);
+        let is_on_trial = facts.trials.contains_key(&view.vip);
         warnings.add_real_server_warnings(
             &view.name,
+            is_on_trial,
             view.sorry.iter().flat_map(|sorry| &sorry.real_servers),
         );
     }
-    warnings.is_about_trial = false;
 }
 
-fn add_spare_family_note(warnings: &mut Warnings, view: &ServiceView) {
+fn add_spare_family_note(warnings: &mut Warnings, view: &ServiceView, is_on_trial: bool) {
     let sorry_servers = view.sorry.iter().flat_map(|sorry| &sorry.real_servers);
     if let Some(unused) =
         view.real_servers.iter().chain(sorry_servers).find(|it| it.is_spare_family)
     {
         let family = if unused.address.is_ipv6() { "IPv6" } else { "IPv4" };
-        warnings.set_context(Severity::Note, format!("lvsctl explain {}", view.name));
-        warnings.push(format!(
+        let command = format!("lvsctl explain {}", view.name);
+        let assessment = Assessment::note(command).about_trial(is_on_trial);
+        let line = format!(
             "service {} has no {family} VIP, so its discovered {family} real servers get no traffic",
             view.name
-        ));
+        );
+        warnings.push(&assessment, line);
     }
 }

@@ -3,12 +3,11 @@
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
-use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 
 use super::summary::join_names;
 use super::takeover::takeover_obstacle;
-use super::warnings::{Topic, Warnings};
+use super::warnings::{Assessment, Topic, Warnings};
 use crate::fleet::node_status::{NodeResponses, successful_responses};
 use crate::fleet::set_holders::external_priority;
 use crate::fleet::trial_groups::assess_trial;
@@ -36,38 +35,36 @@ pub(super) fn add_warnings(
     facts: &Facts,
     vips: &[v1::VipStatus],
 ) {
-    warnings.is_about_trial = true;
     for (name, trial) in vips.iter().filter_map(|vip| Some((&vip.name, vip.trial.as_ref()?))) {
         if let Some(reason) = facts.of_group(name) {
-            match reason.level() {
-                Level::Down => warnings.set_context(
-                    Severity::Outage,
-                    format!(
-                        "start keepalived, or end the trial: lvsctl vip set {name} trial=false"
-                    ),
-                ),
+            let assessment = match reason.level() {
+                Level::Down => Assessment::outage(format!(
+                    "start keepalived, or end the trial: lvsctl vip set {name} trial=false"
+                )),
                 Level::Serving | Level::Degraded | Level::Unknown => {
-                    warnings.set_context(Severity::Trouble, "lvsctl vip status");
+                    Assessment::trouble("lvsctl vip status")
                 }
-            }
-            warnings.push(format!("VIP group {name} is on trial: {reason}"));
+            };
+            let line = format!("VIP group {name} is on trial: {reason}");
+            warnings.push(&assessment.about_trial(true), line);
         }
         if trial.served_by.len() > 1 {
-            warnings.set_context(Severity::Trouble, "journalctl -u keepalived  # on each of them");
+            let assessment = Assessment::trouble("journalctl -u keepalived  # on each of them");
             let machines = join_names(&trial.served_by);
-            warnings.push(format!("VIP group {name} is on trial, and {machines} each serve it"));
+            let line = format!("VIP group {name} is on trial, and {machines} each serve it");
+            warnings.push(&assessment.about_trial(true), line);
         }
         for (id, response) in successful_responses(responses) {
             let obstacle = response.trials.get(name).map(|it| &it.obstacle);
             let Some((director, obstacle)) = state.member(id).zip(obstacle) else { continue };
             if !obstacle.is_empty() {
                 let director = &director.name;
-                warnings.set_context(Severity::Trouble, format!("lvsctl doctor {director}"));
+                let assessment = Assessment::trouble(format!("lvsctl doctor {director}"));
                 let effect = format!("{director} could not hold VIP group {name} after its trial");
                 let line = format!("{effect}: {obstacle}");
-                warnings.push_about(Topic::fault(director, obstacle, effect), line);
+                let topic = Topic::fault(director, obstacle, effect);
+                warnings.push_about(&assessment.about_trial(true), topic, line);
             }
         }
     }
-    warnings.is_about_trial = false;
 }

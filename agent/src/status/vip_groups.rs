@@ -15,7 +15,7 @@ use lvsmesh_proto::v1;
 use super::routed_vips;
 use super::summary::join_names;
 use super::takeover::takeover_obstacle;
-use super::warnings::{Topic, Warnings};
+use super::warnings::{Assessment, Topic, Warnings};
 use crate::fleet::held_sets::sets_without_voter;
 use crate::fleet::node_status::{NodeResponses, successful_responses};
 use crate::fleet::set_holders::{
@@ -173,8 +173,9 @@ pub(super) fn add_holder_warnings(
                 || "lvsctl doctor --all".to_owned(),
                 |it| format!("lvsctl doctor {it}"),
             );
-            warnings.set_context(Severity::Trouble, command);
+            let assessment = Assessment::trouble(command);
             warnings.push_about(
+                &assessment,
                 node.map_or(Topic::Other, Topic::Node),
                 format!("VIP group {name}: {reason}"),
             );
@@ -183,16 +184,16 @@ pub(super) fn add_holder_warnings(
         let (has_no_holder, reason) = (status.holder.is_empty(), facts.of_group(name));
         let yields = reason == Some(Reason::ForeignMaster);
         let weight = if has_no_holder && !yields { Severity::Outage } else { Severity::Trouble };
-        warnings.set_context(weight, "lvsctl vip status");
+        let assessment = Assessment::new(weight, "lvsctl vip status");
         let set = &vip.failover_set;
         if !has_no_holder && status.silent && is_left_to_other_router(vip, responses) {
             let line = format!("VIP group {name} is left to another VRRP router");
-            warnings.push_cause_only(Topic::OtherRouter(name.clone()), line);
+            warnings.push_cause_only(&assessment, Topic::OtherRouter(name.clone()), line);
         }
         if yields {
             let line =
                 format!("VIP group {name} has no holder, because another VRRP router is master");
-            warnings.push_about(Topic::OtherRouter(name.clone()), line);
+            warnings.push_about(&assessment, Topic::OtherRouter(name.clone()), line);
         } else if has_no_holder {
             let is_unknown = reason == Some(Reason::HolderUnknown);
             let is_advertised = is_unknown
@@ -205,33 +206,35 @@ pub(super) fn add_holder_warnings(
                 () => "",
             };
             let line = format!("VIP group {name} has no holder{detail}");
-            warnings.push_about(Topic::NoHolder { set: set.clone(), is_advertised }, line);
+            let topic = Topic::NoHolder { set: set.clone(), is_advertised };
+            warnings.push_about(&assessment, topic, line);
         } else if set.is_default() && !status.has_lease() {
             let line = format!(
                 "DEGRADED: {} holds VIP group {name} without a lease, as allowed by `no_quorum: {}`",
                 status.holder,
                 state.document().fleet.no_quorum.name()
             );
-            warnings.push_about(Topic::NoLease { holder: status.holder.clone() }, line);
+            let topic = Topic::NoLease { holder: status.holder.clone() };
+            warnings.push_about(&assessment, topic, line);
         }
         for node in &status.also_on {
             let topic = Topic::AlsoOn { group: name.clone(), node: node.clone() };
             let line = format!(
                 "VIP group {name}: one of its addresses is also configured on {node}, which is not the holder"
             );
-            warnings.push_about(topic, line);
+            warnings.push_about(&assessment, topic, line);
         }
     }
-    warnings.set_context(Severity::Trouble, "lvsctl vip status");
+    let assessment = Assessment::trouble("lvsctl vip status");
     for set in state.document().named_sets() {
         let groups =
             statuses.iter().filter(|it| it.failover_set == set.as_str() && it.trial.is_none());
         let holders: BTreeSet<String> = groups.map(|it| it.holder.clone()).collect();
         if holders.len() > 1 {
             let holders = join_names(&Vec::from_iter(holders));
-            warnings.push(format!(
-                "failover set {set} is split: {holders} each hold some of its VIP groups"
-            ));
+            let line =
+                format!("failover set {set} is split: {holders} each hold some of its VIP groups");
+            warnings.push(&assessment, line);
         }
     }
 }

@@ -106,6 +106,37 @@ impl Topic {
     }
 }
 
+/// How serious a warning is, and what the operator can run next.
+#[derive(Clone, Debug)]
+pub(super) struct Assessment {
+    severity: Severity,
+    command: String,
+    is_about_trial: bool,
+}
+
+impl Assessment {
+    pub(super) fn new(severity: Severity, command: impl Into<String>) -> Self {
+        Self { severity, command: command.into(), is_about_trial: false }
+    }
+
+    pub(super) fn outage(command: impl Into<String>) -> Self {
+        Self::new(Severity::Outage, command)
+    }
+
+    pub(super) fn trouble(command: impl Into<String>) -> Self {
+        Self::new(Severity::Trouble, command)
+    }
+
+    pub(super) fn note(command: impl Into<String>) -> Self {
+        Self::new(Severity::Note, command)
+    }
+
+    /// Says whether the warning concerns a VIP group on trial, or one of its services.
+    pub(super) fn about_trial(self, is_about_trial: bool) -> Self {
+        Self { is_about_trial, ..self }
+    }
+}
+
 /// A concern with its topic. Unlike concerns, warnings include those that repeat another one.
 #[derive(Clone, Debug)]
 pub(super) struct Warning {
@@ -117,7 +148,14 @@ pub(super) struct Warning {
     pub(super) is_about_trial: bool,
 }
 
-/// Accumulates warnings. Each pushed line gets the severity and command of the last [`Self::set_context`] call.
+impl Warning {
+    fn new(assessment: &Assessment, topic: Topic, line: String) -> Self {
+        let Assessment { severity, command, is_about_trial } = assessment.clone();
+        Self { severity, line, command, topic, is_about_trial }
+    }
+}
+
+/// Accumulates warnings.
 #[derive(Debug, Default)]
 pub(super) struct Warnings {
     lines: Vec<String>,
@@ -125,46 +163,29 @@ pub(super) struct Warnings {
     real_server_lines: BTreeSet<String>,
     concerns: Vec<Warning>,
     warnings: Vec<Warning>,
-    current_severity: Severity,
-    suggested_command: String,
-    /// Whether the warnings that are pushed next concern a VIP group on trial.
-    pub(super) is_about_trial: bool,
 }
 
 impl Warnings {
-    /// Sets the severity and the suggested command for the warnings that are pushed next.
-    pub(super) fn set_context(&mut self, severity: Severity, command: impl Into<String>) {
-        (self.current_severity, self.suggested_command) = (severity, command.into());
+    pub(super) fn push(&mut self, assessment: &Assessment, line: String) {
+        self.push_about(assessment, Topic::Other, line);
     }
 
-    pub(super) fn push(&mut self, line: String) {
-        self.push_about(Topic::Other, line);
-    }
-
-    pub(super) fn push_about(&mut self, topic: Topic, line: String) {
-        self.add_concern(
-            self.current_severity,
-            topic,
-            line.clone(),
-            self.suggested_command.clone(),
-        );
+    pub(super) fn push_about(&mut self, assessment: &Assessment, topic: Topic, line: String) {
+        self.add_concern(Warning::new(assessment, topic, line.clone()));
         self.lines.push(line);
     }
 
     /// Adds a warning that appears among the causes, but not among the lines and the concerns.
-    pub(super) fn push_cause_only(&mut self, topic: Topic, line: String) {
-        let (severity, command) = (self.current_severity, self.suggested_command.clone());
-        self.warnings.push(Warning {
-            severity,
-            line,
-            command,
-            topic,
-            is_about_trial: self.is_about_trial,
-        });
+    pub(super) fn push_cause_only(&mut self, assessment: &Assessment, topic: Topic, line: String) {
+        self.warnings.push(Warning::new(assessment, topic, line));
     }
 
-    pub(super) fn extend(&mut self, lines: impl IntoIterator<Item = String>) {
-        lines.into_iter().for_each(|line| self.push(line));
+    pub(super) fn extend(
+        &mut self,
+        assessment: &Assessment,
+        lines: impl IntoIterator<Item = String>,
+    ) {
+        lines.into_iter().for_each(|line| self.push(assessment, line));
     }
 
     /// Adds warnings about real servers that should get traffic and do not, or that get traffic although they should
@@ -172,6 +193,7 @@ impl Warnings {
     pub(super) fn add_real_server_warnings<'a>(
         &mut self,
         service: &str,
+        is_on_trial: bool,
         real_servers: impl Iterator<Item = &'a RealServerView>,
     ) {
         let mut by_fault: BTreeMap<(TrafficEffect, String), Vec<RealServerProblem>> =
@@ -200,26 +222,21 @@ impl Warnings {
             };
             let node = found[0].view.node.clone().filter(|_| found.len() == 1);
             let topic = node.map_or(Topic::Other, Topic::Node);
-            self.add_concern(Severity::Trouble, topic, message, command);
+            let assessment = Assessment::trouble(command).about_trial(is_on_trial);
+            self.add_concern(Warning::new(&assessment, topic, message));
         }
     }
 
-    fn add_concern(&mut self, severity: Severity, topic: Topic, message: String, command: String) {
+    fn add_concern(&mut self, warning: Warning) {
         // A node's own report adds nothing to a warning about that node that ends with it, such as why it cannot hold.
         let includes_report = |other: &Warning| {
-            matches!(&topic, Topic::Reported { node, reason }
+            matches!(&warning.topic, Topic::Reported { node, reason }
                 if other.topic.node() == Some(node) && other.line.ends_with(&format!(": {reason}")))
         };
         let is_duplicate = self.concerns.iter().any(|other| {
-            other.command == command && (other.line == message || includes_report(other))
+            other.command == warning.command
+                && (other.line == warning.line || includes_report(other))
         });
-        let warning = Warning {
-            severity,
-            line: message,
-            command,
-            topic,
-            is_about_trial: self.is_about_trial,
-        };
         if !is_duplicate {
             self.concerns.push(warning.clone());
         }
@@ -313,12 +330,13 @@ mod tests {
     #[test]
     fn concerns_are_merged_only_if_they_have_the_same_subject() {
         let mut warnings = Warnings::default();
-        warnings.extend(["a", "b", "a"].map(|pool| format!("pool {pool}: timed out")));
+        let assessment = Assessment::trouble("");
+        warnings.extend(&assessment, ["a", "b", "a"].map(|pool| format!("pool {pool}: timed out")));
         let fault = Topic::fault("lvs-10", "no carrier", String::new());
-        warnings.push_about(fault, "lvs-10 cannot hold: no carrier".into());
+        warnings.push_about(&assessment, fault, "lvs-10 cannot hold: no carrier".into());
         for node in ["lvs-1", "lvs-10"] {
             let topic = Topic::Reported { node: node.into(), reason: "no carrier".into() };
-            warnings.push_about(topic, format!("{node}: no carrier"));
+            warnings.push_about(&assessment, topic, format!("{node}: no carrier"));
         }
         let concerns: Vec<String> = warnings.finish().1.into_iter().map(|it| it.what).collect();
         assert_eq!(
