@@ -1,26 +1,29 @@
 //! Assembles this node's status from all subsystems.
+//!
+//! Each `fill_` function sets the fields of one subsystem. Where two contribute to a list, they append to it in
+//! the order of the calls.
 
+mod credentials;
+mod lease;
 mod named_sets;
 mod trials;
+mod warnings;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use lvsmesh_core::director_ranking::{Fitness, Programs, disconnected};
-use lvsmesh_core::doctor::connection_tables::FULL_CONNTRACK_TABLE;
+use lvsmesh_core::command::Command;
+use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::failover::internal::SetReport;
 use lvsmesh_core::failover::is_drained;
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::kernel_planner::Interfaces;
-use lvsmesh_core::lease::{Profile, Span};
-use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::convert::encode_entry_at;
-use lvsmesh_proto::internal::v1::{Ends, HashedService, SelfResponse};
+use lvsmesh_proto::internal::v1::{HashedService, SelfResponse};
 use lvsmesh_proto::v1;
 use nix::net::if_::{Interface, if_nameindex};
 use tokio::sync::watch;
@@ -31,27 +34,27 @@ use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::clone_detection::CloneDetector;
 use crate::fleet::failback_handle::FailbackHandle;
 use crate::fleet::failover_readiness::FailoverReadiness;
-use crate::fleet::fleet_view::LOG_LAG_WARNING;
 use crate::fleet::handle::LocalStatus;
 use crate::fleet::held_sets::groups_allowed_on;
 use crate::fleet::held_sets::own_sets;
 use crate::fleet::join_tracker::JoinTracker;
-use crate::fleet::local_service_health::Observer;
+use crate::fleet::local_service_health::{CheckProgress, Observer};
 use crate::fleet::node_status::{base_node_status, format_listen_address, format_service_key};
+use crate::fleet::notify_results::NotifyResults;
 use crate::fleet::removal_detection::MembershipState;
+use crate::fleet::route_announcement_status::OwnRoutes;
 use crate::fleet::served_state;
 use crate::fleet::served_state::ServedState;
 use crate::health::standby_probing::is_probed_by_every_director;
-use crate::health::track::by_set::unknown_set_warnings;
 use crate::health::track::item_status::{ItemDetails, item_statuses};
 use crate::health::track::results::TrackedResults;
 use crate::lease::LeaseHandle;
-use crate::lease::{LeaseStatus, Tenure, Unleased};
+use crate::lease::{LeaseStatus, Tenure};
 use crate::node::identity::Identity;
 use crate::node::listening_sockets::Listeners;
 use crate::pki::key_store::KeyStore;
 use crate::pki::lease_keyring::LeaseKeyring;
-use crate::raft::RaftHandle;
+use crate::raft::{RaftHandle, RaftStatus};
 use crate::reconcile::NodeReport;
 use crate::tls::credentials::Credentials;
 
@@ -91,261 +94,57 @@ pub(crate) struct LocalNode {
     pub(crate) ui_origin: String,
 }
 
+/// The values that several parts of the status use. Each is read once, so that the parts agree.
+struct Snapshot {
+    state: Arc<State>,
+    has_read_sources: bool,
+    raft: RaftStatus,
+    report: NodeReport,
+    tenure: Tenure,
+    lease: LeaseStatus,
+    tracked: TrackedResults,
+    config: Arc<Config>,
+    log_fault: Option<String>,
+    checks: CheckProgress,
+    readiness: FailoverReadiness,
+    local_changes: LocalChanges,
+    routes: OwnRoutes,
+    fitness: Fitness,
+    missing_listeners: Vec<String>,
+    faults: Vec<String>,
+    is_log_lagging: bool,
+    notify: NotifyResults,
+}
+
+/// The changes that this node serves, but that are not committed.
+struct LocalChanges {
+    has_served_alone: bool,
+    commands: Vec<Command>,
+    moves: Vec<(u64, Command)>,
+    warning: Option<String>,
+}
+
 impl LocalStatus for LocalNode {
     fn status(&self) -> SelfResponse {
-        let applied = self.raft.state.borrow().state.clone();
-        // Read before the applied index, which must cover the results.
-        let has_read_sources = self.discovery_warnings.covers(applied.document());
-        let status = self.raft.status.borrow().clone();
-        let report = self.node_report.borrow().clone();
-        let tenure = *self.lease.tenure.borrow();
-        let (holding, epoch) = match tenure {
-            Tenure::None => (false, 0),
-            Tenure::Preparing { epoch } => (false, epoch),
-            Tenure::Holding { epoch } => (true, epoch),
-        };
-        let lease_status = self.lease.outlook.borrow().clone();
-        let unleased = lease_status.unleased.filter(|_| holding);
-        let tracked = self.tracked_results.borrow().clone();
-        let unknown_sets =
-            unknown_set_warnings(&self.current_config.borrow().track, applied.declared_document());
-        let log_fault = self.raft.fault();
-        let (checks, readiness) = (
-            self.observer.check_progress.borrow().clone(),
-            self.failover_readiness.borrow().clone(),
-        );
-        let health_by_set = self.observer.probe_results.borrow().by_set.clone();
-        let has_served_alone = *self.served_state.has_served_alone.borrow();
-        let uncommitted = self.served_state.net_changes();
-        let moves = self.served_state.uncommitted_moves().into_iter();
-        let routes = self.observer.routes.borrow().clone();
-        let local_changes_warning = (self.served_state.is_local_only()
-            || (self.served_state.is_detached() && !uncommitted.is_empty()))
-        .then(|| served_state::uncommitted_changes_warning(&uncommitted));
-        let fitness = self.fitness();
-        let mut unserved_warnings = unserved_group_warnings(&fitness, &report);
-        unserved_warnings.extend(self.cut_off_warnings(&fitness));
-        let member = applied.member(self.identity.id);
-        let awaiting_first_probe =
-            member.filter(|own| own.is_director()).map_or_else(Vec::new, |_| {
-                self.groups_awaiting_probe(&applied, &fitness, &lease_status)
-            });
-        let missing_listeners =
-            self.listening_sockets.missing_listeners(&applied, self.identity.id);
-        let missing_listeners: Vec<String> =
-            missing_listeners.iter().map(format_listen_address).collect();
-        let fork = Vec::from_iter(super::sole_voter::fork_fault(&applied, &status));
-        let faults = [fork, self.observer.faults.messages(), report.faults.clone()].concat();
-        let ineligible = self.ineligible_reason(&applied, &report, &SetName::DEFAULT);
-        let lagging = self.observer.failover_state.borrow().is_raft_log_lagging;
-        let reporting =
-            self.observer.failover_state.borrow().reports().map(|(id, _)| id.0).collect();
-        let listener_errors =
-            self.observer.faults.listener_errors.borrow().values().cloned().collect();
-        let config_warning = Vec::from_iter(self.observer.faults.config_warning.borrow().clone());
-        let notify = self.observer.notify_results.borrow().clone();
-        let document = applied.document();
-        let failed_repeat = notify.rerun_error(document, &SetName::DEFAULT);
-        let failed_set_repeats = document
-            .named_sets()
-            .filter_map(|set| Some((set.to_string(), notify.rerun_error(document, set)?)))
-            .collect();
-        let unready_reason = own_sets(document, member)
-            .iter()
-            .find_map(|set| {
-                report
-                    .ineligible_for(set)
-                    .map(str::to_owned)
-                    .or_else(|| tracked.of_set(set).fault())
-            })
-            .or_else(|| fitness.drained.then(|| "it is drained".to_owned()));
-        let may_hold = member.is_some_and(|own| own.is_director())
-            && applied.document().held().next().is_some();
-        let config = Arc::clone(&self.current_config.borrow());
-        let tracked_items = item_statuses(&config.track, &tracked, &self.tracked_details.borrow());
-        let trials = self.trial_reports(&applied, &report);
-        let node = v1::NodeStatus {
-            unready: unready_reason
-                .filter(|_| member.is_some_and(|own| own.is_director()))
-                .unwrap_or_default(),
-            reachable: true,
-            revision: applied.revision(),
-            converged: report.converged_on(&applied),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            warnings: [
-                faults.clone(),
-                log_fault.iter().map(|fault| failed_log_warning(fault)).collect(),
-                local_changes_warning.iter().cloned().collect(),
-                unserved_warnings,
-                listener_errors,
-                lagging.then(|| LOG_LAG_WARNING.to_owned()).into_iter().collect(),
-                self.outdated_set_warnings(),
-                report.warnings,
-                tracked.warnings(),
-                unknown_sets,
-                notify
-                    .failures_by_script()
-                    .into_values()
-                    .filter(|reason| !tracked.warnings().contains(reason))
-                    .collect(),
-                config_warning,
-                routes.warnings(),
-                checks.warnings(),
-                readiness.warnings(&checks),
-                readiness.paths.warnings().collect(),
-                self.lease.counters.lossy_link_warnings(&applied),
-                readiness.firewall_drops.clone(),
-                readiness.other_agents.iter().map(|it| it.what.clone()).collect(),
-                Vec::from_iter(
-                    readiness.is_conntrack_full.then(|| FULL_CONNTRACK_TABLE.to_owned()),
-                ),
-                self.clone_warnings(&applied),
-                if status.leading { self.joins.warnings(&applied, Instant::now()) } else { vec![] },
-                self.config_differences.to_vec(),
-                self.certificate_expiry_warnings(),
-                missing_listener_warnings(&missing_listeners),
-                self.discovery_warnings.summary_lines(),
-                self.notification_failures.notification_warnings(),
-                self.registry_failures.publish_warnings(),
-            ]
-            .concat(),
-            foreign: report.foreign.iter().map(format_service_key).collect(),
-            found: report.found.into_iter().map(super::found_services::to_proto).collect(),
-            faults,
-            drift_repaired: report.drift_repaired,
-            last_drift: report.last_drift,
-            operations: report.operations,
-            stall: may_hold.then(|| self.longest_stall()),
-            tracked: tracked_items,
-            started_unix_ms: self.started_unix_ms,
-            ..base_node_status(self.identity.id, &self.identity.name, member, &status)
-        };
-        SelfResponse {
-            status: Some(node),
-            has_read_sources,
-            timing_profile: self.startup_config.beat.profile_name(),
-            untracked_sets: document
-                .failover_sets()
-                .into_iter()
-                .filter(|set| tracked.of_set(set).0.is_empty())
-                .map(ToString::to_string)
-                .collect(),
-            bridging: self.discovery_warnings.bridging_servers(),
-            claimed_groups: lease_status.claimed_groups().cloned().collect(),
-            blocked_groups: lease_status.blocked.into_iter().collect(),
-            external_priorities: lease_status
-                .foreign
-                .into_iter()
-                .map(|it| (it.vip, it.priority.into()))
-                .chain(trials.external_priorities)
-                .collect(),
-            advert_rejections: lease_status
-                .advert_rejections
-                .into_iter()
-                .chain(trials.advert_rejections)
-                .collect(),
-            local_conflicts: lease_status
-                .local_conflicts
-                .into_iter()
-                .chain(trials.local_conflicts)
-                .collect(),
-            trials: trials.observations.into_iter().collect(),
-            vrrp_daemon: readiness.vrrp_daemon,
-            notify_failure: notify.current_or_recent_failure(),
-            path_faults: self.observer.path_faults(),
-            unconfirmed_groups: notify.awaiting_first_success.into_iter().collect(),
-            failed_repeat,
-            failed_set_repeats,
-            holding,
-            epoch,
-            unleased: unleased.map(Unleased::name).unwrap_or_default().to_owned(),
-            lease_remaining_ms: if holding { self.lease_remaining_ms() } else { 0 },
-            promise_ms: millis(self.lease.counters.promise.get()),
-            notes: lease_status
-                .lengthened_promise
-                .into_iter()
-                .filter(|_| holding)
-                .chain(self.membership.unconfirmed_note())
-                .collect(),
-            gated: lease_status.gated.into_iter().collect(),
-            ungated_reason: lease_status
-                .gate_faults
-                .union(&lease_status.filter_load_fault.into_iter().collect())
-                .map(ToString::to_string)
-                .collect::<Vec<_>>()
-                .join("; "),
-            vips_attached: report
-                .vips_attached
-                .iter()
-                .filter(|it| !lease_status.partly_claimed.contains(it))
-                .map(ToString::to_string)
-                .collect(),
-            is_adding_addresses: !lease_status.partly_claimed.is_empty(),
-            hashed: report
-                .hashed
-                .iter()
-                .map(|(service, &digest)| HashedService { service: service.to_string(), digest })
-                .collect(),
-            raft_term: status.term,
-            raft_leader: status.leader.map_or(0, |id| id.0),
-            eligible_without_log: ineligible.is_none(),
-            eligible: ineligible.is_none() && log_fault.is_none(),
-            ineligible_reason: log_fault.or(ineligible).unwrap_or_default(),
-            commit: status.commit,
-            applied: status.applied,
-            incarnation: self.incarnation,
-            failback: self.failback.status(),
-            level: LEVEL,
-            source_commit: lvsmesh_proto::version::commit().to_owned(),
-            unix_ms: millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()),
-            certificate: self.certificate_status(),
-            page: self.ui_origin.clone(),
-            lease_keys: self.lease_keyring.in_force(),
-            ending: self.certificate_expiry(),
-            opinion: self.own_health_view().as_ref().map(Into::into),
-            set_opinions: health_by_set
-                .iter()
-                .map(|(set, view)| (set.as_str().to_owned(), view.into()))
-                .collect(),
-            sets: self.set_states().into_iter().collect(),
-            excluding_items: tracked.excluding_items(),
-            unheard: missing_listeners,
-            checks: checks.to_proto(),
-            refused: report.refused.iter().map(ToString::to_string).collect(),
-            links: readiness.links,
-            own_interfaces: readiness.interfaces.iter().map(Into::into).collect(),
-            missing_modules: readiness.missing_modules,
-            uncommitted: uncommitted
-                .iter()
-                .map(|command| encode_entry_at(0, command, "", 0, 0))
-                .collect(),
-            has_served_alone,
-            uncommitted_moves: moves.map(|(at, it)| encode_entry_at(at, &it, "", 0, 0)).collect(),
-            unadvertised: lease_status.unadvertised.into_iter().collect(),
-            awaiting_first_probe,
-            awaiting_first_advert: lease_status.awaiting_first_advert.into_iter().collect(),
-            learning: lease_status.learning.into_iter().collect(),
-            is_waiting_to_vote: lease_status.is_waiting_to_vote,
-            hold_changed_unix_ms: *self.hold_changed_unix_ms.borrow(),
-            tracked_warnings: tracked
-                .failures_by_item()
-                .into_iter()
-                .filter_map(|(item, warning)| Some((item, warning?)))
-                .collect(),
-            uncommitted_warning: local_changes_warning.unwrap_or_default(),
-            fitness: Some(fitness.into()),
-            lagging,
-            reporting,
-            yielding: lease_status.yielding,
-            hears_member: lease_status.hears_member,
-            address_conflicts: lease_status.address_conflicts.into_iter().collect(),
-            unserved_addresses: lease_status.unserved_addresses.into_iter().collect(),
-            routes: routes.to_proto().collect(),
-            doubt: tracked.unready_reason().unwrap_or_default(),
-            interfaces: member
-                .filter(|own| own.is_director())
-                .map_or_else(Vec::new, |_| usable_interface_names(&self.startup_config.interfaces)),
-        }
+        let snapshot = self.snapshot();
+        let mut response =
+            SelfResponse { status: Some(self.node_status(&snapshot)), ..SelfResponse::default() };
+        self.fill_agent(&snapshot, &mut response);
+        self.fill_lease(&snapshot, &mut response);
+        self.fill_raft(&snapshot, &mut response);
+        self.fill_eligibility(&snapshot, &mut response);
+        lease::fill_vip_groups(&snapshot, &mut response);
+        self.fill_trials(&snapshot, &mut response);
+        self.fill_failover(&snapshot, &mut response);
+        self.fill_health_checks(&snapshot, &mut response);
+        self.fill_discovery(&snapshot, &mut response);
+        self.fill_credentials(&mut response);
+        fill_kernel(&snapshot, &mut response);
+        fill_readiness(&snapshot, &mut response);
+        fill_tracking(&snapshot, &mut response);
+        fill_notify_results(&snapshot, &mut response);
+        fill_local_changes(&snapshot, &mut response);
+        response
     }
 
     fn fitness(&self) -> Fitness {
@@ -383,6 +182,163 @@ impl LocalStatus for LocalNode {
 }
 
 impl LocalNode {
+    fn snapshot(&self) -> Snapshot {
+        let state = Arc::clone(&self.raft.state.borrow().state);
+        // Read before the applied index, which must cover the results.
+        let has_read_sources = self.discovery_warnings.covers(state.document());
+        let raft = self.raft.status.borrow().clone();
+        // One statement for each channel, so that no two are locked at the same time.
+        let report = self.node_report.borrow().clone();
+        let tenure = *self.lease.tenure.borrow();
+        let lease = self.lease.outlook.borrow().clone();
+        let tracked = self.tracked_results.borrow().clone();
+        let config = Arc::clone(&self.current_config.borrow());
+        let log_fault = self.raft.fault();
+        let checks = self.observer.check_progress.borrow().clone();
+        let readiness = self.failover_readiness.borrow().clone();
+        let local_changes = self.local_changes();
+        let routes = self.observer.routes.borrow().clone();
+        let fitness = self.fitness();
+        let missing_listeners = self.listening_sockets.missing_listeners(&state, self.identity.id);
+        let missing_listeners = missing_listeners.iter().map(format_listen_address).collect();
+        let fork = Vec::from_iter(super::sole_voter::fork_fault(&state, &raft));
+        let faults = [fork, self.observer.faults.messages(), report.faults.clone()].concat();
+        let is_log_lagging = self.observer.failover_state.borrow().is_raft_log_lagging;
+        let notify = self.observer.notify_results.borrow().clone();
+        Snapshot {
+            state,
+            has_read_sources,
+            raft,
+            report,
+            tenure,
+            lease,
+            tracked,
+            config,
+            log_fault,
+            checks,
+            readiness,
+            local_changes,
+            routes,
+            fitness,
+            missing_listeners,
+            faults,
+            is_log_lagging,
+            notify,
+        }
+    }
+
+    fn local_changes(&self) -> LocalChanges {
+        let has_served_alone = *self.served_state.has_served_alone.borrow();
+        let commands = self.served_state.net_changes();
+        let moves = self.served_state.uncommitted_moves();
+        let needs_warning = self.served_state.is_local_only()
+            || (self.served_state.is_detached() && !commands.is_empty());
+        let warning = needs_warning.then(|| served_state::uncommitted_changes_warning(&commands));
+        LocalChanges { has_served_alone, commands, moves, warning }
+    }
+
+    /// Builds the part that the fleet's status shows for this node.
+    fn node_status(&self, snapshot: &Snapshot) -> v1::NodeStatus {
+        let Snapshot { state, report, config, tracked, .. } = snapshot;
+        let member = state.member(self.identity.id);
+        let may_hold = self.is_director(state) && state.document().held().next().is_some();
+        let tracked_items = item_statuses(&config.track, tracked, &self.tracked_details.borrow());
+        v1::NodeStatus {
+            unready: self.unready_reason(snapshot).unwrap_or_default(),
+            reachable: true,
+            revision: state.revision(),
+            converged: report.converged_on(state),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            warnings: self.warnings(snapshot),
+            foreign: report.foreign.iter().map(format_service_key).collect(),
+            found: report.found.iter().cloned().map(super::found_services::to_proto).collect(),
+            faults: snapshot.faults.clone(),
+            drift_repaired: report.drift_repaired,
+            last_drift: report.last_drift.clone(),
+            operations: report.operations,
+            stall: may_hold.then(|| self.longest_stall()),
+            tracked: tracked_items,
+            started_unix_ms: self.started_unix_ms,
+            ..base_node_status(self.identity.id, &self.identity.name, member, &snapshot.raft)
+        }
+    }
+
+    /// Describes this run of the agent, and its machine.
+    fn fill_agent(&self, snapshot: &Snapshot, response: &mut SelfResponse) {
+        response.incarnation = self.incarnation;
+        response.level = LEVEL;
+        response.source_commit = lvsmesh_proto::version::commit().to_owned();
+        response.unix_ms = millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+        response.page.clone_from(&self.ui_origin);
+        response.unheard.clone_from(&snapshot.missing_listeners);
+        if self.is_director(&snapshot.state) {
+            response.interfaces = usable_interface_names(&self.startup_config.interfaces);
+        }
+    }
+
+    fn fill_raft(&self, snapshot: &Snapshot, response: &mut SelfResponse) {
+        let raft = &snapshot.raft;
+        response.raft_term = raft.term;
+        response.raft_leader = raft.leader.map_or(0, |id| id.0);
+        response.commit = raft.commit;
+        response.applied = raft.applied;
+        response.lagging = snapshot.is_log_lagging;
+        response.notes.extend(self.membership.unconfirmed_note());
+    }
+
+    /// Says whether this node may hold the default set.
+    fn fill_eligibility(&self, snapshot: &Snapshot, response: &mut SelfResponse) {
+        let Snapshot { state, report, log_fault, .. } = snapshot;
+        let ineligible = self.ineligible_reason(state, report, &SetName::DEFAULT);
+        response.eligible_without_log = ineligible.is_none();
+        response.eligible = ineligible.is_none() && log_fault.is_none();
+        response.ineligible_reason = log_fault.clone().or(ineligible).unwrap_or_default();
+    }
+
+    /// Reports what decides which director serves: fitness, failback, named sets and routes.
+    fn fill_failover(&self, snapshot: &Snapshot, response: &mut SelfResponse) {
+        let Snapshot { state, fitness, lease, routes, .. } = snapshot;
+        response.fitness = Some(fitness.clone().into());
+        response.reporting =
+            self.observer.failover_state.borrow().reports().map(|(id, _)| id.0).collect();
+        response.failback = self.failback.status();
+        response.sets = self.set_states().into_iter().collect();
+        response.routes = routes.to_proto().collect();
+        response.hold_changed_unix_ms = *self.hold_changed_unix_ms.borrow();
+        if self.is_director(state) {
+            response.awaiting_first_probe = self.groups_awaiting_probe(state, fitness, lease);
+        }
+    }
+
+    fn fill_health_checks(&self, snapshot: &Snapshot, response: &mut SelfResponse) {
+        let by_set = self.observer.probe_results.borrow().by_set.clone();
+        response.checks = snapshot.checks.to_proto();
+        response.opinion = self.own_health_view().as_ref().map(Into::into);
+        response.set_opinions =
+            by_set.iter().map(|(set, view)| (set.as_str().to_owned(), view.into())).collect();
+        response.path_faults = self.observer.path_faults();
+    }
+
+    fn fill_discovery(&self, snapshot: &Snapshot, response: &mut SelfResponse) {
+        response.has_read_sources = snapshot.has_read_sources;
+        response.bridging = self.discovery_warnings.bridging_servers();
+    }
+
+    fn is_director(&self, state: &State) -> bool {
+        state.member(self.identity.id).is_some_and(|own| own.is_director())
+    }
+
+    /// Returns why this node is not ready to hold one of its sets, if it is a director.
+    fn unready_reason(&self, snapshot: &Snapshot) -> Option<String> {
+        let Snapshot { state, report, tracked, fitness, .. } = snapshot;
+        let member = state.member(self.identity.id).filter(|own| own.is_director())?;
+        let obstacle = |set: &SetName| {
+            report.ineligible_for(set).map(str::to_owned).or_else(|| tracked.of_set(set).fault())
+        };
+        let reason = own_sets(state.document(), Some(member)).iter().find_map(obstacle);
+        reason.or_else(|| fitness.drained.then(|| "it is drained".to_owned()))
+    }
+
     /// Returns why this node cannot hold `set`, apart from a fault of its Raft log.
     fn ineligible_reason(
         &self,
@@ -411,24 +367,6 @@ impl LocalNode {
         groups.into_iter().map(|vip| vip.name).filter(is_waiting).collect()
     }
 
-    /// Returns a warning for each VIP group on whose segment the members answer another director, but not this one.
-    fn cut_off_warnings(&self, fitness: &Fitness) -> Vec<String> {
-        let failover = self.observer.failover_state.borrow();
-        let others = failover.views.values().flat_map(|view| view.nodes.values());
-        let cut_off = others.flat_map(|other| fitness.groups_cut_off_from_members(&other.fitness));
-        let cut_off = cut_off.filter(|(group, _)| !fitness.unclaimable.contains_key(*group));
-        let warning = |(group, reason): (&str, String)| match fitness.has_clients.contains(group) {
-            true => format!(
-                "{reason}, but some clients reach it; if most do not, run `lvsctl failover --vip {group}`"
-            ),
-            false => format!(
-                "{reason}; if the clients are on its side, run `lvsctl failover --vip {group} --to {} --force`",
-                self.identity.name
-            ),
-        };
-        cut_off.collect::<BTreeMap<_, _>>().into_iter().map(warning).collect()
-    }
-
     /// Returns how this node's health check results differ from the replicated ones. A leader's results can differ only
     /// with routed VIP groups or named sets, where another director's result can override them.
     fn own_health_view(&self) -> Option<HealthView> {
@@ -436,93 +374,64 @@ impl LocalNode {
         let all_probe = is_probed_by_every_director(self.raft.state.borrow().state.document());
         (all_probe || !leading).then(|| self.health_view.borrow().clone())
     }
-
-    /// Returns the warning about certificates that expire soon.
-    fn certificate_expiry_warnings(&self) -> Vec<String> {
-        let credentials = self.credentials.as_ref();
-        credentials.and_then(|files| files.warning(SystemTime::now())).into_iter().collect()
-    }
-
-    /// Returns the upcoming certificate expiry, which the leader records as an event.
-    fn certificate_expiry(&self) -> Option<Ends> {
-        let credentials = self.credentials.as_ref()?;
-        let warning = credentials.warning(SystemTime::now())?;
-        let end_unix_ms = credentials.expiry().at.saturating_mul(1000);
-        Some(Ends { node: 0, end_unix_ms, what: warning })
-    }
-
-    /// Describes this node's certificate, the CAs that it trusts, and the CA keys that it has.
-    fn certificate_status(&self) -> Option<v1::NodeCertificate> {
-        let summary = self.credentials.as_ref()?.certificate_info();
-        let issuers = self.key_store.as_ref().map(KeyStore::issuers).unwrap_or_default();
-        Some(v1::NodeCertificate {
-            node: self.identity.name.clone(),
-            keys: issuers.iter().map(|issuer| issuer.pin().to_string()).collect(),
-            ..summary.to_proto()
-        })
-    }
-
-    /// Returns one warning for each node whose identity a second machine also uses.
-    fn clone_warnings(&self, state: &State) -> Vec<String> {
-        let cloned_nodes = self.clone_detector.cloned_nodes(Instant::now());
-        let line = |(id, original): (NodeId, SocketAddr)| {
-            let name =
-                state.member(id).map_or_else(|| id.to_string(), |member| member.name.clone());
-            format!("refusing a clone of node {name}; the original is running at {original}")
-        };
-        cloned_nodes.into_iter().map(line).collect()
-    }
-
-    /// Compares the lease thread's longest recent stall with the durations that this node requests as the holder.
-    fn longest_stall(&self) -> v1::Stall {
-        let (timing, counters) = (&self.startup_config.beat.timing, &self.lease.counters);
-        let promise = counters.promise.get();
-        let is_adapted = promise != timing.span.promise && !promise.is_zero();
-        let span = if is_adapted { Span::from_promise(promise) } else { timing.span };
-        let longest_ms = millis(counters.lag.in_last_hour());
-        let profile = Profile::tolerating(Duration::from_millis(longest_ms));
-        v1::Stall {
-            longest_ms,
-            tolerance_ms: millis(span.stall_tolerance()),
-            sufficient_profile: profile.map(Profile::name).unwrap_or_default().to_owned(),
-        }
-    }
-
-    fn lease_remaining_ms(&self) -> u64 {
-        millis(self.lease.remaining())
-    }
 }
 
-/// Returns warnings about VIP groups that this node could not serve, except those already in `report`.
-fn unserved_group_warnings(fitness: &Fitness, report: &NodeReport) -> Vec<String> {
-    let unclaimable = fitness.unclaimable.values();
-    let unclaimable = unclaimable
-        .filter(|reason| !report.has_node_wide_fault() && !report.warnings.contains(reason));
-    let disconnected_groups = fitness
-        .connected
+/// Reports the addresses and IPVS services in the kernel.
+fn fill_kernel(snapshot: &Snapshot, response: &mut SelfResponse) {
+    let Snapshot { report, lease, .. } = snapshot;
+    let attached = report.vips_attached.iter().filter(|it| !lease.partly_claimed.contains(it));
+    response.vips_attached = attached.map(ToString::to_string).collect();
+    response.is_adding_addresses = !lease.partly_claimed.is_empty();
+    response.hashed = report
+        .hashed
         .iter()
-        .filter(|(group, connected)| !**connected && !fitness.unclaimable.contains_key(*group));
-    unclaimable.cloned().chain(disconnected_groups.map(|(group, _)| disconnected(group))).collect()
+        .map(|(service, &digest)| HashedService { service: service.to_string(), digest })
+        .collect();
+    response.refused = report.refused.iter().map(ToString::to_string).collect();
 }
 
-fn failed_log_warning(fault: &str) -> String {
-    format!(
-        "its Raft log cannot be written, so it neither votes nor acknowledges entries until the disk recovers: {fault}"
-    )
+fn fill_readiness(snapshot: &Snapshot, response: &mut SelfResponse) {
+    let readiness = &snapshot.readiness;
+    response.vrrp_daemon.clone_from(&readiness.vrrp_daemon);
+    response.links.clone_from(&readiness.links);
+    response.own_interfaces = readiness.interfaces.iter().map(Into::into).collect();
+    response.missing_modules.clone_from(&readiness.missing_modules);
 }
 
-/// Returns the warning that no process listens on addresses where client traffic arrives.
-fn missing_listener_warnings(addresses: &[String]) -> Vec<String> {
-    match addresses {
-        [] => vec![],
-        [first] => vec![format!(
-            "no process listens on {first}, although this node is a real server for that service"
-        )],
-        [first, more @ ..] => vec![format!(
-            "no process listens on {first} and {} more, although this node is a real server for those services",
-            more.len()
-        )],
-    }
+fn fill_tracking(snapshot: &Snapshot, response: &mut SelfResponse) {
+    let Snapshot { state, tracked, .. } = snapshot;
+    let sets = state.document().failover_sets();
+    let untracked = sets.into_iter().filter(|set| tracked.of_set(set).0.is_empty());
+    response.untracked_sets = untracked.map(ToString::to_string).collect();
+    response.excluding_items = tracked.excluding_items();
+    response.tracked_warnings = tracked
+        .failures_by_item()
+        .into_iter()
+        .filter_map(|(item, warning)| Some((item, warning?)))
+        .collect();
+    response.doubt = tracked.unready_reason().unwrap_or_default();
+}
+
+fn fill_notify_results(snapshot: &Snapshot, response: &mut SelfResponse) {
+    let notify = &snapshot.notify;
+    let document = snapshot.state.document();
+    response.notify_failure = notify.current_or_recent_failure();
+    response.unconfirmed_groups = notify.awaiting_first_success.clone().into_iter().collect();
+    response.failed_repeat = notify.rerun_error(document, &SetName::DEFAULT);
+    response.failed_set_repeats = document
+        .named_sets()
+        .filter_map(|set| Some((set.to_string(), notify.rerun_error(document, set)?)))
+        .collect();
+}
+
+fn fill_local_changes(snapshot: &Snapshot, response: &mut SelfResponse) {
+    let LocalChanges { has_served_alone, commands, moves, warning } = &snapshot.local_changes;
+    response.has_served_alone = *has_served_alone;
+    response.uncommitted =
+        commands.iter().map(|command| encode_entry_at(0, command, "", 0, 0)).collect();
+    response.uncommitted_moves =
+        moves.iter().map(|(at, command)| encode_entry_at(*at, command, "", 0, 0)).collect();
+    response.uncommitted_warning = warning.clone().unwrap_or_default();
 }
 
 /// Returns the interface names that a document can use on this machine. Empty if the interfaces cannot be listed.
