@@ -26,8 +26,8 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::on_demand::send_direct_syn;
 use self::probes::ProbeOutcome;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::local_service_health::{Observer, ProbeTemplates};
-use crate::fleet::node_status::{format_listen_address, successful_responses};
+use crate::fleet::local::local_service_health::{Observer, ProbeTemplates};
+use crate::fleet::reports::node_status::{format_listen_address, successful_responses};
 use crate::reconcile::tenures::Tenures;
 
 /// Number of ticks between queries of the real servers' agents.

@@ -45,13 +45,13 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::fleet::leader_task::{self, Proposer};
+use super::fleet::changes::leader_task::{self, Proposer};
 use crate::discovery::push_queue::PushQueues;
 use crate::discovery::warnings::SourceWarnings;
 use crate::external_clients::secret_files::Secrets;
+use crate::fleet::changes::served_state::{Observer, ServedState};
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::passing_servers::PassingServers;
-use crate::fleet::served_state::{Observer, ServedState};
+use crate::fleet::local::passing_servers::PassingServers;
 use crate::health::on_demand::OnDemandChecks;
 use crate::raft::Applied;
 use bridges::Bridges;

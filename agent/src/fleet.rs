@@ -1,46 +1,20 @@
-//! This node's view of its fleet: membership, leader forwarding, node status queries and call errors.
+//! This node's view of its fleet. Tasks and gRPC handlers reach it through [`handle::FleetHandle`].
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`calls`] | calls to the leader and to other nodes, and their errors |
+//! | [`changes`] | changes to the state, with and without the Raft log |
+//! | [`local`] | what the tasks of this node pass to one another |
+//! | [`membership`] | joins, removals, clones, votes and the cluster version |
+//! | [`reports`] | what the nodes report about themselves, and what follows from it |
+//! | `sets` | the holders and moves of failover sets |
 
-pub mod audit;
-pub mod call_error;
-pub mod clone_detection;
-pub(crate) mod cluster_version;
-mod demote_on_shutdown;
-pub(crate) mod director_differences;
-pub(crate) mod director_heartbeat;
-pub(crate) mod drains_and_overrides;
-pub(crate) mod evidence;
-pub mod failback_handle;
-pub mod failover_readiness;
-pub(crate) mod failover_traces;
-pub mod failure_impact;
-pub(crate) mod fitness_report;
-pub mod fleet_service_health;
-pub(crate) mod fleet_view;
+pub mod calls;
+pub mod changes;
 pub mod handle;
-pub(crate) mod held_sets;
-pub(crate) mod join_tracker;
-pub mod leader_forwarding;
-pub(crate) mod leader_task;
-pub mod local_service_health;
-pub(crate) mod member_interfaces;
-pub(crate) mod node_faults;
-mod node_request_dispatch;
-pub mod node_status;
-pub(crate) mod notify_results;
-pub(crate) mod passing_servers;
-pub mod peer_authentication;
-pub mod removal_detection;
-pub(crate) mod route_announcement_status;
-pub mod served_state;
-pub(crate) mod set_authority;
-pub(crate) mod set_handovers;
-pub(crate) mod set_holders;
-mod set_moves;
-pub mod status_report_store;
-pub mod status_reports;
-pub mod timeouts;
-pub(crate) mod trial_groups;
-pub mod voter_shutdown_notices;
-pub(crate) mod watch_channel;
+pub mod local;
+pub mod membership;
+pub mod reports;
+pub(crate) mod sets;
 
 pub use crate::released_paths::aliases::fleet::*;

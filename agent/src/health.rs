@@ -38,9 +38,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::fleet::leader_task::{self, Proposer};
-use crate::fleet::local_service_health::CheckProgress;
-use crate::fleet::served_state::{Observer, ServedState, Servers};
+use super::fleet::changes::leader_task::{self, Proposer};
+use crate::fleet::changes::served_state::{Observer, ServedState, Servers};
+use crate::fleet::local::local_service_health::CheckProgress;
 use crate::raft::Applied;
 pub use checks::CheckResources;
 use checks::Checks;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   peers ══ api/peer ══▶ raft::transport ─▶ ┌──────────────┐  vote gate, voters    ┌───────────────┐
-//!   lvsctl ═ api/control ▶ fleet/leader ───▶ │ raft thread  │ ────────────────────▶ │ lease thread  │══ UDP, ARP, VRRP
+//!   lvsctl ═ api/control ▶ fleet/calls ────▶ │ raft thread  │ ────────────────────▶ │ lease thread  │══ UDP, ARP, VRRP
 //!                                            │ node, driver │ ◀──────────────────── │ core::lease   │── netlink: VIPs
 //!   health, discovery, controllers ─ propose └──────┬───────┘  campaign, step down  └──────┬────────┘
 //!                                                   │ watch<Arc<State>>       watch<Tenure>│   ▲ table ready
@@ -34,7 +34,7 @@
 //! | [`discovery`] | service discovery |
 //! | [`health`] | health checks and tracking |
 //! | [`pki`] | the built-in CA, join tokens, renewal and rotation |
-//! | [`fleet`] | membership, calls to the leader and to other nodes, and their errors |
+//! | [`fleet`] | membership, calls between nodes, their reports, and failover sets |
 //! | [`reconcile`] | programs the kernel |
 //! | [`lease`] | the thread that holds the VIPs |
 //! | [`crash_guard`] | the process that cleans up after a crashed agent |

@@ -32,9 +32,9 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::external_clients::delivery_failures::DeliveryFailures;
-use crate::fleet::failover_readiness::FailoverReadiness;
-use crate::fleet::local_service_health::Observer;
-use crate::fleet::removal_detection::MembershipState;
+use crate::fleet::local::failover_readiness::FailoverReadiness;
+use crate::fleet::local::local_service_health::Observer;
+use crate::fleet::membership::removal_detection::MembershipState;
 use crate::lease::{LeaseHandle, Reason, Tenure, Unleased};
 use crate::raft::{RaftHandle, RaftStatus};
 use crate::reconcile::NodeReport;

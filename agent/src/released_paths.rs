@@ -9,8 +9,9 @@ mod wrappers;
 pub use {
     crate::controllers::election_priority as standing,
     crate::controllers::real_server_readiness as report,
-    crate::controllers::vip_handover as handover, crate::fleet::removal_detection as belonging,
-    crate::node::identity, crate::node::owned_kernel_objects as owned, crate::setup::recover,
+    crate::controllers::vip_handover as handover,
+    crate::fleet::membership::removal_detection as belonging, crate::node::identity,
+    crate::node::owned_kernel_objects as owned, crate::setup::recover,
 };
 
 pub mod wire {
@@ -65,7 +66,7 @@ pub mod bootstrap {
 
 pub mod failback {
     pub use crate::controllers::failback::run;
-    pub use crate::fleet::failback_handle::FailbackHandle;
+    pub use crate::fleet::local::failback_handle::FailbackHandle;
 }
 
 pub mod links {
@@ -73,12 +74,12 @@ pub mod links {
 }
 
 pub mod roster {
-    pub use crate::fleet::clone_detection::{Claimant as Standing, Roster};
+    pub use crate::fleet::membership::clone_detection::{Claimant as Standing, Roster};
 }
 
 pub mod writes {
-    pub use crate::fleet::leader_forwarding::{Errand, Leader as Writes};
-    pub use crate::fleet::timeouts::Pace;
+    pub use crate::fleet::calls::leader_forwarding::{Errand, Leader as Writes};
+    pub use crate::fleet::calls::timeouts::Pace;
 }
 
 pub mod seen {
@@ -117,7 +118,8 @@ pub(crate) mod in_api {
 
     pub mod context {
         pub use crate::fleet::{
-            context::Context, node_status::NodeResponses as Answers, peer_authentication::Judgement,
+            calls::peer_authentication::Judgement, context::Context,
+            reports::node_status::NodeResponses as Answers,
         };
     }
 
@@ -128,7 +130,7 @@ pub(crate) mod in_api {
     pub mod status {
         pub use lvsmesh_kernel::chain;
 
-        pub use crate::fleet::call_error::CallError;
+        pub use crate::fleet::calls::call_error::CallError;
         pub use crate::status::*;
         pub use crate::transport::channels::{one_line, reason};
         pub use crate::transport::trailers::*;
@@ -137,8 +139,8 @@ pub(crate) mod in_api {
 
 pub(crate) mod in_fleet {
     pub mod context {
-        pub use crate::fleet::failback_handle::FailbackHandle;
         pub use crate::fleet::handle::FleetHandle as Context;
+        pub use crate::fleet::local::failback_handle::FailbackHandle;
     }
 
     pub mod levels {

@@ -1,7 +1,7 @@
 //! Builds the fleet status that `lvsctl status` shows.
 //!
 //! The [`v1::StatusResponse`] is a pure function of the replicated state, the Raft status and each member's status
-//! response. The queries are in [`crate::fleet::node_status`].
+//! response. The queries are in [`crate::fleet::reports::node_status`].
 
 mod addressing;
 mod causes;
@@ -44,18 +44,18 @@ use lvsmesh_proto::internal::status::{Severity, SyncState};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
-use crate::fleet::director_differences::director_differences;
-use crate::fleet::failure_impact::{
+use crate::fleet::membership::removal_detection::NonMember;
+use crate::fleet::reports::director_differences::director_differences;
+use crate::fleet::reports::failure_impact::{
     ADD_DIRECTOR_COMMAND, BrokenLink, FailureImpact, critical_real_server_nodes, only_director_note,
 };
-use crate::fleet::fleet_service_health::verdict_facts;
-use crate::fleet::fleet_view::liveness_evidence;
-use crate::fleet::member_interfaces::MemberInterfaces;
-use crate::fleet::node_status::NodeError;
-use crate::fleet::node_status::{
+use crate::fleet::reports::fleet_service_health::verdict_facts;
+use crate::fleet::reports::fleet_view::liveness_evidence;
+use crate::fleet::reports::member_interfaces::MemberInterfaces;
+use crate::fleet::reports::node_status::NodeError;
+use crate::fleet::reports::node_status::{
     NodeResponses, base_node_status, holds_any_set, successful_responses,
 };
-use crate::fleet::removal_detection::NonMember;
 use crate::node::identity::Identity;
 use crate::raft::RaftStatus;
 use causes::Evidence;

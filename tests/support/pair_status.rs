@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use lvsmesh_agent::fleet::node_status::{NodeError, NodeResponses};
+use lvsmesh_agent::fleet::reports::node_status::{NodeError, NodeResponses};
 use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::status::fleet_status;
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome};

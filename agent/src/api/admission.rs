@@ -8,11 +8,11 @@ use lvsmesh_core::membership::internal::{JoinMode, may_replace};
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::pki::join_tokens::Token;
 
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::join_tracker::JoinTracker;
-use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::removal_detection::query_incarnation;
+use crate::fleet::membership::join_tracker::JoinTracker;
+use crate::fleet::membership::removal_detection::query_incarnation;
 
 /// An authenticated request to join.
 pub(super) struct Admission<'a> {

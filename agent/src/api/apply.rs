@@ -23,10 +23,10 @@ use tonic::{Request, Response};
 use super::pending_change::ChangeHandles;
 use super::{document_jobs, pending_change, removed_set_check, vip_interface_check};
 use crate::blocking::queue;
-use crate::fleet::call_error::CallError;
-use crate::fleet::cluster_version;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::membership::cluster_version;
 
 /// Maximum length of a revision's message, in bytes.
 const MAX_MESSAGE_LEN: usize = 1000;

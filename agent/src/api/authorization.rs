@@ -28,9 +28,9 @@ use Access::{
 };
 use OperatorRole::{Admin, Editor, Operator, Viewer};
 
-use crate::fleet::call_error::CallError;
-use crate::fleet::leader_forwarding::ForwardedCaller;
-use crate::fleet::removal_detection::NonMember;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::ForwardedCaller;
+use crate::fleet::membership::removal_detection::NonMember;
 use crate::raft::Applied;
 use crate::telemetry::propagate;
 use crate::tls::fingerprint::fingerprint_of;

@@ -9,9 +9,9 @@ use lvsmesh_proto::internal::v1::SnapshotHeader;
 use lvsmesh_proto::v1::{SaveSnapshotRequest, SaveSnapshotResponse};
 use tonic::Status;
 
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::{CallContext, map_stream_status};
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::{CallContext, map_stream_status};
 
 /// Size of one streamed chunk, in bytes.
 const CHUNK_LEN: usize = 256 << 10;

@@ -10,8 +10,8 @@ use lvsmesh_proto::internal::v1::{FetchLeaseKeyRequest, FetchLeaseKeyResponse, L
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use crate::fleet::call_error::CallError;
-use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::pki::ca_replacement::begin;
 use crate::pki::ca_replacement::rotation_status;
 use crate::pki::handle::Pki;

@@ -13,9 +13,9 @@ use super::apply::{
     validate_request, validate_request_id,
 };
 use super::pending_change::ChangeHandles;
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
 use crate::status::watch::change_awaiting_confirmation;
 
 /// Minimum and maximum confirmation timeout.

@@ -15,7 +15,7 @@ use super::{
     failover, ipvs, node_down, operator_certificates, overrides, plan, push_pool_members,
     read_desired_state, remove_node, tokens, upgrade,
 };
-use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::status::watch_limit::WatchLimit;
 use crate::status::{ipvs_table, traffic, watch};
 use crate::ui;

@@ -8,7 +8,7 @@ use lvsmesh_proto::v1;
 use prost::Message as _;
 
 use crate::blocking::queue;
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
 
 /// More faults than a gRPC status has room for.
 const MAX_KEPT_FAULTS: usize = 200;

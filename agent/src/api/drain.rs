@@ -20,10 +20,10 @@ use tonic::{Request, Response};
 
 use super::apply::validate_message_len;
 use super::explain_weights;
-use crate::fleet::call_error::CallError;
-use crate::fleet::cluster_version;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::membership::cluster_version;
 use crate::health::on_demand::OnDemandChecks;
 
 pub(super) async fn drain_real_servers(

@@ -10,10 +10,10 @@ use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::apply::validate_message_len;
-use crate::fleet::call_error::CallError;
-use crate::fleet::fleet_view::all_set_views;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::reports::fleet_view::all_set_views;
 
 pub(super) async fn drain_director(
     fleet: &FleetHandle,

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use super::document_jobs;
 use crate::blocking::queue;
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
 use crate::reconcile::tenures::Tenures;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::ipvs_table::map_kernel_error;

@@ -16,9 +16,9 @@ use lvsmesh_proto::internal::v1::{
 use tonic::{Request, Response};
 
 use super::admission::{Admission, join_mode};
-use crate::fleet::call_error::CallError;
-use crate::fleet::join_tracker::JoinTracker;
-use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
+use crate::fleet::membership::join_tracker::JoinTracker;
 use crate::pki::handle::Pki;
 use crate::pki::issuer::{self, Issuer, Subject};
 use crate::pki::join_token::Secret;

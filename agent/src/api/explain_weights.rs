@@ -16,11 +16,11 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 use tonic::Request;
 
-use crate::fleet::call_error::CallError;
-use crate::fleet::drains_and_overrides::with_uncommitted_changes;
-use crate::fleet::fleet_service_health::verdict_facts;
-use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::node_status::{format_service_key, holds_set};
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
+use crate::fleet::changes::drains_and_overrides::with_uncommitted_changes;
+use crate::fleet::reports::fleet_service_health::verdict_facts;
+use crate::fleet::reports::node_status::{format_service_key, holds_set};
 use crate::status::ipvs_table;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::quorum_leader;

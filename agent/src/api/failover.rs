@@ -10,8 +10,8 @@ use tonic::{Request, Response};
 use super::set_failover;
 use crate::controllers::vip_handover::Handover;
 use crate::controllers::vip_handover::{self, Trigger};
-use crate::fleet::call_error::CallError;
-use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 
 /// The feature level from which a director can be told that it has the clients.
 const FORCE_LEVEL: u32 = 8;

@@ -16,9 +16,9 @@ use tonic_health::pb::health_server::Health;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use super::control_service::ControlService;
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::removal_detection::NonMember;
+use crate::fleet::membership::removal_detection::NonMember;
 use crate::raft::RaftStatus;
 use crate::status::watch::wait_for_access_loss;
 use crate::status::watch_limit::WatchLimit;

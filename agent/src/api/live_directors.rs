@@ -9,8 +9,10 @@ use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::service_health::{Facts, Reason};
 use lvsmesh_core::state::State;
 
-use crate::fleet::node_status::{NodeResponses, reported_set_holder, successful_responses};
-use crate::fleet::set_holders::{has_group, is_left_to_other_router};
+use crate::fleet::reports::node_status::{
+    NodeResponses, reported_set_holder, successful_responses,
+};
+use crate::fleet::sets::set_holders::{has_group, is_left_to_other_router};
 
 pub(super) fn live_directors(
     state: &State,

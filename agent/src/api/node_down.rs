@@ -10,10 +10,10 @@ use lvsmesh_proto::v1;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Request;
 
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::removal_detection::query_incarnation;
+use crate::fleet::membership::removal_detection::query_incarnation;
 
 /// Time for which the call waits until the last adverts and datagrams of a stopped partner no longer count.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);

@@ -16,9 +16,9 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::authorization::permissions;
 use super::read_desired_state;
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
 use crate::pki::handle::Pki;
 use crate::pki::issuer::Issuer;
 use crate::pki::issuer::{self, Subject};

@@ -14,10 +14,10 @@ use tonic::{Request, Response};
 
 use super::apply::validate_message_len;
 use super::drain::{matching_real_servers, resolve_target};
-use crate::fleet::call_error::CallError;
-use crate::fleet::cluster_version;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::membership::cluster_version;
 
 /// Maximum duration of an override. Longer-lasting settings belong in the document.
 const MAX_OVERRIDE_LIFETIME: Duration = Duration::from_secs(366 * 24 * 3600);

@@ -23,12 +23,12 @@ use crate::controllers::{
     failback, hash_scheduler_sync, local_journal_commit, routing_rollback, sole_voter_consent,
 };
 use crate::doctor::state_consistency;
-use crate::fleet::call_error::CallError;
-use crate::fleet::director_heartbeat;
-use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::peer_authentication::{Judgement, check_sender};
-use crate::fleet::removal_detection::NonMemberKind;
-use crate::fleet::status_reports;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::director_heartbeat;
+use crate::fleet::calls::leader_forwarding::CallContext;
+use crate::fleet::calls::peer_authentication::{Judgement, check_sender};
+use crate::fleet::membership::removal_detection::NonMemberKind;
+use crate::fleet::reports::status_reports;
 use crate::health::probe_server;
 use crate::raft::node::has_leader_message;
 use crate::status::ipvs_table::map_kernel_error;

@@ -4,10 +4,10 @@ use lvsmesh_core::auto_rollback::healthy_services_and_groups;
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection, TentativeChange};
 use lvsmesh_core::model::DocumentDelta;
 
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::local_service_health::Observer;
+use crate::fleet::local::local_service_health::Observer;
 
 /// Maximum attempts to propose a change when concurrent changes keep making its base revision stale.
 const MAX_ATTEMPTS: u32 = 5;

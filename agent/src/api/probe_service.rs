@@ -7,10 +7,10 @@ use tonic::{Request, Status};
 
 use super::explain_weights::select_weight_explanations;
 use super::handler_state::Handles;
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::node_status::reported_set_holder;
+use crate::fleet::reports::node_status::reported_set_holder;
 
 pub(super) async fn probe_service(
     handles: &Handles,

@@ -17,9 +17,9 @@ use tonic::{Request, Status, Streaming};
 
 use crate::discovery::push_queue::PushClient;
 use crate::discovery::push_queue::PushQueues;
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::{CallContext, map_stream_status};
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::{CallContext, map_stream_status};
 use crate::raft::RaftStatus;
 
 pub(super) type ResponseStream =

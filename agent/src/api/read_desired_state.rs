@@ -11,9 +11,9 @@ use lvsmesh_proto::v1;
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
 use crate::transport::channels::Channels;
 
 /// Time to wait for the leader before falling back to this node's applied state.

@@ -9,7 +9,7 @@ use lvsmesh_core::version::Feature;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 
 /// Minimum time to collect reports for one batch.

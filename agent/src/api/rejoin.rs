@@ -4,9 +4,9 @@ use lvsmesh_proto::internal::v1::{RejoinRequest, RejoinResponse};
 use tonic::{Request, Status};
 
 use super::{admission, remove_node, tokens};
-use crate::fleet::call_error::CallError;
-use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::peer_authentication::check_sender;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
+use crate::fleet::calls::peer_authentication::check_sender;
 use crate::pki::handle::Pki;
 
 pub(super) async fn authorize_rejoin(

@@ -16,12 +16,12 @@ use tonic::{Request, Response};
 use super::set_failover;
 use crate::controllers::vip_handover;
 use crate::controllers::vip_handover::Handover;
-use crate::fleet::call_error::CallError;
-use crate::fleet::fleet_view::all_set_views;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::held_sets::sets_without_voter;
-use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::removal_detection::query_incarnation;
+use crate::fleet::membership::removal_detection::query_incarnation;
+use crate::fleet::reports::fleet_view::all_set_views;
+use crate::fleet::sets::held_sets::sets_without_voter;
 use crate::raft::RaftStatus;
 
 /// Time that the leader waits for responses from the remaining voters before a removal.

@@ -11,10 +11,10 @@ use lvsmesh_proto::internal::status::TrackResult;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
-use crate::fleet::call_error::CallError;
-use crate::fleet::fleet_view::set_view;
+use crate::fleet::calls::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::node_status::{NodeResponses, successful_responses};
+use crate::fleet::reports::fleet_view::set_view;
+use crate::fleet::reports::node_status::{NodeResponses, successful_responses};
 
 pub(super) async fn check(fleet: &FleetHandle, document: &Document) -> Result<(), CallError> {
     let state = fleet.applied_state();

@@ -13,11 +13,11 @@ use lvsmesh_proto::v1::{FailoverRequest, FailoverResponse};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
-use crate::fleet::call_error::CallError;
-use crate::fleet::fleet_view::set_view;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::{CallContext, map_remote_status};
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::{CallContext, map_remote_status};
-use crate::fleet::node_status::{holds_set, successful_responses};
+use crate::fleet::reports::fleet_view::set_view;
+use crate::fleet::reports::node_status::{holds_set, successful_responses};
 use crate::transport::channels::one_line;
 
 /// Maximum wait for the target to apply the holder's revision and restore its priority, or for a repaired link to be

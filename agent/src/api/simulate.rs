@@ -9,12 +9,12 @@ use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 
-use crate::fleet::call_error::CallError;
-use crate::fleet::drains_and_overrides::with_uncommitted_changes;
-use crate::fleet::failure_impact::FailureImpact;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::changes::drains_and_overrides::with_uncommitted_changes;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::node_status::NodeResponses;
-use crate::fleet::route_announcement_status::director_routes;
+use crate::fleet::reports::failure_impact::FailureImpact;
+use crate::fleet::reports::node_status::NodeResponses;
+use crate::fleet::reports::route_announcement_status::director_routes;
 
 pub(super) async fn simulate_on_live_fleet(
     fleet: &FleetHandle,

@@ -12,9 +12,9 @@ use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::read_desired_state;
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
 use crate::pki::handle::Pki;
 use crate::pki::issuer::pin_of;
 use crate::pki::join_token::JoinToken;

@@ -22,9 +22,9 @@ use tonic::Code;
 use super::authorization::insufficient_role_error;
 use super::document_jobs;
 use crate::blocking::queue;
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
 use crate::health::{AllowedPrograms, trying};
 use crate::transport::channels::one_line;
 

@@ -7,10 +7,10 @@ use lvsmesh_core::version::{Feature, LEVEL};
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::node_status::NodeError;
+use crate::fleet::reports::node_status::NodeError;
 
 pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeResponse {
     let mut reports = fleet.query_members().await;

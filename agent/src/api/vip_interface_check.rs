@@ -9,8 +9,8 @@ use lvsmesh_core::state::State;
 
 use super::address_count_check::slow_release_warnings;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::member_interfaces::MemberInterfaces;
-use crate::fleet::node_status::NodeResponses;
+use crate::fleet::reports::member_interfaces::MemberInterfaces;
+use crate::fleet::reports::node_status::NodeResponses;
 
 /// Returns the warnings about `document`. Queries members only about interfaces, VIPs and real servers that are new.
 pub(super) async fn interface_warnings(
@@ -153,7 +153,7 @@ mod tests {
         assert_eq!(
             warnings_for(
                 report_with(&[]),
-                Err(crate::fleet::node_status::NodeError::Failed("no answer".into()))
+                Err(crate::fleet::reports::node_status::NodeError::Failed("no answer".into()))
             ),
             [""; 0],
             "nothing is known of them"

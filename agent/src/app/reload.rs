@@ -12,7 +12,7 @@ use tokio::time::interval;
 
 use crate::config::Config;
 use crate::external_clients::tls;
-use crate::fleet::notify_results::NotifyResults;
+use crate::fleet::local::notify_results::NotifyResults;
 use crate::health::AllowedPrograms;
 use crate::scripts::Runner;
 use crate::telemetry::LogFilter;

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
 
 const MINIMAL_CONFIG: &str = r#"
     name = "node-1"

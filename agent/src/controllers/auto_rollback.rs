@@ -14,8 +14,8 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::fleet::leader_task::Proposer;
-use crate::fleet::local_service_health::Observer;
+use crate::fleet::changes::leader_task::Proposer;
+use crate::fleet::local::local_service_health::Observer;
 use crate::raft::{Applied, RaftHandle};
 
 /// Interval between checks of a change that is awaiting confirmation.

@@ -30,10 +30,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, Span};
 
 use crate::external_clients::delivery_failures::DeliveryFailures;
-use crate::fleet::fleet_service_health::path_faults_by_service;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::local_service_health::Observer;
-use crate::fleet::trial_groups::trial_facts;
+use crate::fleet::local::local_service_health::Observer;
+use crate::fleet::reports::fleet_service_health::path_faults_by_service;
+use crate::fleet::reports::trial_groups::trial_facts;
 use crate::lease::Tenure;
 use crate::raft::RaftStatus;
 use crate::telemetry::propagate;

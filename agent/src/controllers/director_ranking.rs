@@ -25,12 +25,12 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::vip_handover::{self, Handover};
-use crate::fleet::fitness_report::{
+use crate::fleet::local::local_service_health::FailoverState;
+use crate::fleet::local::watch_channel::send_if_changed;
+use crate::fleet::reports::fitness_report::{
     MAX_SENDERS, Reassembler, decode, decode_inquiry, encode, split,
 };
-use crate::fleet::fleet_view::{hold_state, node_ids, node_view};
-use crate::fleet::local_service_health::FailoverState;
-use crate::fleet::watch_channel::send_if_changed;
+use crate::fleet::reports::fleet_view::{hold_state, node_ids, node_view};
 use crate::lease::{LeaseCommand, Tenure};
 
 pub use crate::released_paths::aliases::controllers_director_ranking::*;

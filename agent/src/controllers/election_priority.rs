@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use self::internal::unleased_holder_priority;
-use crate::fleet::held_sets::groups_allowed_on;
+use crate::fleet::sets::held_sets::groups_allowed_on;
 use crate::lease::{LeaseCommand, LeaseHandle, LeaseInputs, LeaseStatus, WithoutQuorum};
 use crate::raft::{RaftHandle, RaftStatus};
 use crate::reconcile::NodeReport;

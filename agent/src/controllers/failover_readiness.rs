@@ -1,7 +1,7 @@
 //! Checks, before any failure, that this node is ready for a failover: it reaches the other voters, and has everything
 //! that a holder needs.
 //!
-//! The results are published as [`crate::fleet::failover_readiness::FailoverReadiness`].
+//! The results are published as [`crate::fleet::local::failover_readiness::FailoverReadiness`].
 
 mod answering_network;
 mod prerequisites;
@@ -22,9 +22,9 @@ use tokio_util::sync::CancellationToken;
 use crate::config::Config;
 use crate::doctor::Doctor;
 use crate::doctor::own_addresses::own_interfaces;
-use crate::fleet::failover_readiness::FailoverReadiness;
-use crate::fleet::failure_impact::FailureImpact;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::local::failover_readiness::FailoverReadiness;
+use crate::fleet::reports::failure_impact::FailureImpact;
 use crate::lease::LeaseCommand;
 use crate::scripts::Runner;
 use voter_connectivity::LinkTester;

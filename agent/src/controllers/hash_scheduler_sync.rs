@@ -24,8 +24,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::node_status::reported_set_holder;
-use crate::fleet::route_announcement_status::OwnRoutes;
+use crate::fleet::reports::node_status::reported_set_holder;
+use crate::fleet::reports::route_announcement_status::OwnRoutes;
 use crate::lease::Tenure;
 use crate::reconcile::tenures::Tenures;
 use crate::reconcile::{NodeReport, ReorderRequest, RoutedRound};

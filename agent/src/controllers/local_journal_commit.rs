@@ -1,8 +1,8 @@
 //! Keeps the served state up to date with the Raft log, and commits the changes that the holder applied only locally.
 //!
-//! The commands in the journal of [`ServedState`](crate::fleet::served_state::ServedState) are committed in one entry
-//! with their original timestamps, or one by one below cluster version 5. If another node is the leader by then, only
-//! drains and overrides are sent to it, and it fetches the good results and the moves.
+//! The commands in the journal of [`ServedState`](crate::fleet::changes::served_state::ServedState) are committed in
+//! one entry with their original timestamps, or one by one below cluster version 5. If another node is the leader by
+//! then, only drains and overrides are sent to it, and it fetches the good results and the moves.
 
 mod healed_split;
 
@@ -18,9 +18,9 @@ use lvsmesh_proto::internal::v1::MergeRequest;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::node_status::uncommitted_discovery;
+use crate::fleet::reports::node_status::uncommitted_discovery;
 use crate::transport::channels::one_line;
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -20,8 +20,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
-use crate::fleet::local_service_health::FailoverState;
-use crate::fleet::watch_channel::send_if_changed;
+use crate::fleet::local::local_service_health::FailoverState;
+use crate::fleet::local::watch_channel::send_if_changed;
 use crate::health::track::results::TrackedResults;
 use crate::lease::LeaseStatus;
 use crate::raft::Applied;

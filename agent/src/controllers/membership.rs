@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::vip_handover;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::voter_shutdown_notices::Resignations;
+use crate::fleet::membership::voter_shutdown_notices::Resignations;
 use crate::node::identity::random_bits;
 use crate::raft::RaftStatus;
 

@@ -12,8 +12,8 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::fleet::leader_task::{self, Proposer};
-use crate::fleet::served_state::ServedState;
+use crate::fleet::changes::leader_task::{self, Proposer};
+use crate::fleet::changes::served_state::ServedState;
 use crate::raft::Applied;
 
 /// Maximum time between two readings of the wall clock, which may be set at any time.

@@ -22,8 +22,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use crate::config::Config;
-use crate::fleet::failover_readiness::{FailoverReadiness, PathStatus};
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::local::failover_readiness::{FailoverReadiness, PathStatus};
 use crate::lease::LeaseCommand;
 use crate::node::spare_records;
 use machine::MachineWatcher;

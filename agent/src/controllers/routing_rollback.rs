@@ -12,9 +12,9 @@ use lvsmesh_proto::internal::v1::ReportRevertRequest;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader_forwarding::CallContext;
 use crate::raft::Applied;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -13,10 +13,10 @@ use lvsmesh_proto::internal::v1::RouteReports;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use crate::fleet::director_heartbeat::send_to_leader;
+use crate::fleet::calls::director_heartbeat::send_to_leader;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::local_service_health::FailoverState;
-use crate::fleet::set_authority::SetAuthority;
+use crate::fleet::local::local_service_health::FailoverState;
+use crate::fleet::sets::set_authority::SetAuthority;
 
 /// Time without a leader after which holders act by themselves. An election normally ends sooner.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);

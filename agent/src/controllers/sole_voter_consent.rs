@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Code;
 
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::node_faults::{lead_alone_command, restored_disk_message};
+use crate::fleet::local::node_faults::{lead_alone_command, restored_disk_message};
 use crate::transport::channels::one_line;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::fleet::watch_channel::send_if_changed;
+use crate::fleet::local::watch_channel::send_if_changed;
 use crate::lease::ListeningSockets;
 use crate::raft::Applied;
 use crate::reconcile::{Links, interface_fault};

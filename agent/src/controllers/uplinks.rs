@@ -27,9 +27,9 @@ use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::interface::look_up;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
-use crate::fleet::held_sets::groups_allowed_on;
-use crate::fleet::local_service_health::{Observer, UplinkSenders};
-use crate::fleet::watch_channel::send_if_changed;
+use crate::fleet::local::local_service_health::{Observer, UplinkSenders};
+use crate::fleet::local::watch_channel::send_if_changed;
+use crate::fleet::sets::held_sets::groups_allowed_on;
 use crate::lease::{LeaseCommand, LeaseHandle};
 use crate::raft::RaftHandle;
 use gateways::NextHops;

@@ -11,7 +11,7 @@ use lvsmesh_kernel::ipvs::{Connection, Connections};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 
-use crate::fleet::local_service_health::ProbeTemplates;
+use crate::fleet::local::local_service_health::ProbeTemplates;
 
 /// Maximum number of entries in a sample of the IPVS connection table. Each read of the file walks the table from its
 /// start, so the cost is superlinear.

@@ -9,7 +9,9 @@ use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::time::sleep;
 
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::node_status::{holds_any_set, successful_responses, uncommitted_discovery};
+use crate::fleet::reports::node_status::{
+    holds_any_set, successful_responses, uncommitted_discovery,
+};
 
 /// Shorter than the time for which a returning director leaves the election to the holder.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

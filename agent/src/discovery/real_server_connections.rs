@@ -17,10 +17,10 @@ use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_proto::v1;
 use tokio::time::timeout;
 
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::held_sets::groups_by_ipvs_service;
-use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::node_status::reported_set_holder;
+use crate::fleet::reports::node_status::reported_set_holder;
+use crate::fleet::sets::held_sets::groups_by_ipvs_service;
 use crate::lease::Tenure;
 
 pub(super) trait ConnectionTracker: Clone + Send + Sync + 'static {

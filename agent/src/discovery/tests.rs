@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use super::dns::{DnsError, ResolvConf};
 use super::*;
 use crate::fixtures::{ReservedPort, TestFleet, reference_document};
-use crate::fleet::leader_task::run_in_each_leader_term;
+use crate::fleet::changes::leader_task::run_in_each_leader_term;
 use crate::raft::RaftStatus;
 
 /// Fake Raft log that applies each proposal immediately.

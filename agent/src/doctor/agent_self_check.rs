@@ -28,13 +28,15 @@ use super::large_packets::large_packet_finding;
 use super::own_addresses::own_interfaces;
 use super::{read, routes, state_consistency};
 use crate::config::Config;
-use crate::fleet::director_differences::director_differences;
-use crate::fleet::failover_readiness::FailoverReadiness;
-use crate::fleet::failure_impact::{ADD_DIRECTOR_COMMAND, FailureImpact, only_director_note};
-use crate::fleet::fleet_view::{LOG_LAG_WARNING, node_ids};
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::held_sets::own_sets;
-use crate::fleet::local_service_health::Observer;
+use crate::fleet::local::failover_readiness::FailoverReadiness;
+use crate::fleet::local::local_service_health::Observer;
+use crate::fleet::reports::director_differences::director_differences;
+use crate::fleet::reports::failure_impact::{
+    ADD_DIRECTOR_COMMAND, FailureImpact, only_director_note,
+};
+use crate::fleet::reports::fleet_view::{LOG_LAG_WARNING, node_ids};
+use crate::fleet::sets::held_sets::own_sets;
 use crate::lease::{FilterFault, LeaseStatus};
 use crate::reconcile::NodeReport;
 use crate::tls::credentials::Credentials;

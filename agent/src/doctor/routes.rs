@@ -5,7 +5,7 @@ use lvsmesh_core::doctor::{Check, Finding};
 use lvsmesh_core::routed_vips::{Bfd, directors};
 use lvsmesh_core::state::State;
 
-use crate::fleet::route_announcement_status::OwnRoutes;
+use crate::fleet::reports::route_announcement_status::OwnRoutes;
 
 pub(super) fn bgp_route_findings(state: &State, node: &str, routes: &OwnRoutes) -> Vec<Finding> {
     let own_routes = state

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::local_service_health::FailoverState;
+use crate::fleet::local::local_service_health::FailoverState;
 
 /// Interval at which a real server lists its listeners. The kernel has no cheap notification for them.
 const POLL_INTERVAL: Duration = Duration::from_millis(400);

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use lvsmesh_core::health_probes::{ProbeScheduler, Query};
 use tokio::sync::watch;
 
-use crate::fleet::local_service_health::CheckProgress;
-use crate::fleet::passing_servers::PassingServers;
+use crate::fleet::local::local_service_health::CheckProgress;
+use crate::fleet::local::passing_servers::PassingServers;
 
 /// Keeps a [`CheckProgress`] up to date, and clears it when this node stops checking.
 #[derive(Debug, Default)]

@@ -12,7 +12,7 @@ use super::command::AllowedPrograms;
 use super::connect::ProbeResult;
 use super::probe::{Probe, ProbeKind, run_own_probe, run_probe};
 use super::remote_probe::RemoteProbe;
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 
 /// The agent's share of the probe timeout, in quarters. The rest is left for reporting a timeout to the leader.

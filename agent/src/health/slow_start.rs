@@ -10,8 +10,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::fleet::leader_task::{self, Proposer};
-use crate::fleet::served_state::ServedState;
+use crate::fleet::changes::leader_task::{self, Proposer};
+use crate::fleet::changes::served_state::ServedState;
 use crate::raft::Applied;
 
 /// Runs slow start while this node is the leader or the holder, until `shutdown` is cancelled.

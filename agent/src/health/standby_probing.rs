@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::checks::{CheckResources, Checks};
 use super::running_probes::InFlight;
-use crate::fleet::served_state::ServedState;
-use crate::fleet::watch_channel::send_if_changed;
+use crate::fleet::changes::served_state::ServedState;
+use crate::fleet::local::watch_channel::send_if_changed;
 use crate::raft::Applied;
 
 /// Interval between comparisons of the local results with the replicated state.

@@ -12,7 +12,7 @@ use super::probe::{Probe, ProbeKind, run_probe};
 use super::*;
 use crate::fixtures::ReservedPort;
 use crate::fixtures::{LVS_1, TestFleet, reference_document};
-use crate::fleet::leader_task::run_in_each_leader_term;
+use crate::fleet::changes::leader_task::run_in_each_leader_term;
 use crate::raft::RaftStatus;
 use crate::transport::channels::Channels;
 use crate::transport::dial::Connector;

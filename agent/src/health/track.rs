@@ -30,7 +30,7 @@ use super::track::results::TrackedResults;
 use crate::blocking::shared_reads::SharedReads;
 use crate::config::Config;
 use crate::config::{Process, Target, Tracker};
-use crate::fleet::evidence::Evidence;
+use crate::fleet::local::evidence::Evidence;
 use crate::raft::Applied;
 use crate::reconcile::Links;
 use crate::scripts::{Runner, ScriptError};

@@ -6,7 +6,7 @@ use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::State;
 
 use super::sample::{Sample, labelled_sample};
-use crate::fleet::route_announcement_status::OwnRoutes;
+use crate::fleet::reports::route_announcement_status::OwnRoutes;
 
 pub(super) fn vip_group_count_samples(state: &State) -> Vec<Sample> {
     let sample = |attach: Attach| {

@@ -22,9 +22,9 @@ use super::webhook::alertmanager::{FiringAlerts, RESEND_INTERVAL};
 use super::{mail, webhook};
 use crate::external_clients::delivery_failures::{ClearOnDrop, DeliveryFailures};
 use crate::external_clients::secret_files::Secrets;
-use crate::fleet::leader_task::{self, Proposer};
-use crate::fleet::local_service_health::Observer;
-use crate::fleet::served_state::ServedState;
+use crate::fleet::changes::leader_task::{self, Proposer};
+use crate::fleet::changes::served_state::ServedState;
+use crate::fleet::local::local_service_health::Observer;
 use crate::raft::Applied;
 
 const PROPOSAL_RETRY_DELAY: Duration = Duration::from_millis(500);

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, NotifyScript};
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::notify_results::NotifyResults;
+use crate::fleet::local::notify_results::NotifyResults;
 use crate::health::track::results::TrackedResults;
 use crate::reconcile::NodeReport;
 use crate::scripts::Runner;

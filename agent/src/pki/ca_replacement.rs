@@ -14,8 +14,8 @@ use lvsmesh_proto::v1;
 
 use super::handle::Pki;
 use super::issuer::Issuer;
-use crate::fleet::call_error::CallError;
-use crate::fleet::node_status::NodeResponses;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::reports::node_status::NodeResponses;
 use crate::tls::fingerprint::Pin;
 
 /// Returns each member's progress in the current CA rotation, or `None` for an unreachable member.

@@ -9,7 +9,7 @@ use lvsmesh_core::model::Member;
 use super::issuer::Issuer;
 use super::key_store::KeyStore;
 use super::lease_keyring::LeaseKeyring;
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::tls::credentials::Credentials;
 use crate::transport::rate_limit::RateLimiter;

@@ -5,7 +5,7 @@ use lvsmesh_core::model::{Member, NoQuorum, NodeId};
 use lvsmesh_proto::internal::v1::{JoinResponse, LeaseKey};
 
 use super::handle::Pki;
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
 
 impl Pki {
     /// Waits until this node has applied the admission of `id`, then builds the response, which includes the lease key.

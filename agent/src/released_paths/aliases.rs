@@ -79,22 +79,22 @@ pub(crate) mod external_clients_tls {
 
 pub(crate) mod fleet_clone_detection {
     #[doc(hidden)]
-    pub use crate::fleet::clone_detection::CloneDetector as Roster;
+    pub use crate::fleet::membership::clone_detection::CloneDetector as Roster;
 }
 
 pub(crate) mod fleet_leader_forwarding {
     #[doc(hidden)]
-    pub use crate::fleet::leader_forwarding::CallContext as Errand;
+    pub use crate::fleet::calls::leader_forwarding::CallContext as Errand;
 }
 
 pub(crate) mod fleet_node_status {
     #[doc(hidden)]
-    pub use crate::fleet::node_status::NodeResponses as Answers;
+    pub use crate::fleet::reports::node_status::NodeResponses as Answers;
 }
 
 pub(crate) mod fleet_removal_detection {
     #[doc(hidden)]
-    pub use crate::fleet::removal_detection::{
+    pub use crate::fleet::membership::removal_detection::{
         MembershipCheck as Inquiry, MembershipState as Belonging, NonMember as Outcast,
         NonMemberKind as OutcastKind,
     };
@@ -102,7 +102,7 @@ pub(crate) mod fleet_removal_detection {
 
 pub(crate) mod fleet_timeouts {
     #[doc(hidden)]
-    pub use crate::fleet::timeouts::Timeouts as Pace;
+    pub use crate::fleet::calls::timeouts::Timeouts as Pace;
 }
 
 pub(crate) mod fleet {
@@ -110,10 +110,19 @@ pub(crate) mod fleet {
     pub use {
         crate::discovery::{push_queue as pushed, warnings as remarks},
         crate::external_clients::delivery_failures as undelivered,
-        crate::fleet::{
-            audit as acts, clone_detection as roster, leader_forwarding as leader,
-            node_status as answers, peer_authentication as judge, removal_detection as belonging,
-            timeouts as pace,
+        crate::fleet::calls::{
+            call_error, leader_forwarding, leader_forwarding as leader, peer_authentication,
+            peer_authentication as judge, timeouts, timeouts as pace,
+        },
+        crate::fleet::changes::{audit, audit as acts, served_state},
+        crate::fleet::local::{failback_handle, failover_readiness, local_service_health},
+        crate::fleet::membership::{
+            clone_detection, clone_detection as roster, removal_detection,
+            removal_detection as belonging, voter_shutdown_notices,
+        },
+        crate::fleet::reports::{
+            failure_impact, fleet_service_health, node_status, node_status as answers,
+            status_report_store, status_reports,
         },
         crate::pki::ca_replacement as authorities,
         crate::released_paths::in_fleet::{context, levels},

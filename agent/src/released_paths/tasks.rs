@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use crate::controllers::director_ranking::rank_directors;
 use crate::controllers::uplinks::probe_uplinks;
 use crate::controllers::vip_handover::Handover;
-use crate::fleet::local_service_health::{Observer, UplinkSenders};
+use crate::fleet::local::local_service_health::{Observer, UplinkSenders};
 use crate::lease::{LeaseHandle, queue};
 use crate::raft::RaftHandle;
 

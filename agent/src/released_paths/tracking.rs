@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
-use crate::fleet::evidence::Evidence;
+use crate::fleet::local::evidence::Evidence;
 use crate::health::track::monitor_items;
 use crate::health::track::results::{Reading, TrackedResults};
 use crate::raft::Applied;

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
 use crate::config;
-use crate::fleet::failback_handle::FailbackHandle;
+use crate::fleet::local::failback_handle::FailbackHandle;
 use crate::pki::issuer::{IssueError, Issuer, Request, Subject};
 use crate::raft::initial_log::bootstrap_with_document;
 use crate::raft::storage::StoreError;

@@ -13,8 +13,8 @@ use lvsmesh_kernel::{Errno, KernelError, chain};
 use tokio::time::{Instant, sleep_until};
 
 use super::task_context::RoutedContext;
-use crate::fleet::route_announcement_status::OwnRoute;
-use crate::fleet::watch_channel::send_if_changed;
+use crate::fleet::local::watch_channel::send_if_changed;
+use crate::fleet::reports::route_announcement_status::OwnRoute;
 use crate::reconcile::RoutedRound;
 
 /// Interval between renewals of the VIPs on the dummy devices. A ready VIP expires after five intervals.

@@ -1,4 +1,4 @@
-//! Reports this director's routes to the leader, in [heartbeats](crate::fleet::director_heartbeat).
+//! Reports this director's routes to the leader, in [heartbeats](crate::fleet::calls::director_heartbeat).
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use lvsmesh_proto::internal::v1::RouteReports;
 use tokio::time::timeout;
 
 use super::task_context::RoutedContext;
-use crate::fleet::director_heartbeat::send_to_leader;
-use crate::fleet::route_announcement_status::OwnRoutes;
+use crate::fleet::calls::director_heartbeat::send_to_leader;
+use crate::fleet::reports::route_announcement_status::OwnRoutes;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 

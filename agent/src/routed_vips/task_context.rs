@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::config::RoutingDaemon;
 use crate::controllers::hash_scheduler_sync::HashOrder;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::route_announcement_status::OwnRoutes;
+use crate::fleet::reports::route_announcement_status::OwnRoutes;
 use crate::health::track::results::TrackedResults;
 use crate::reconcile::{ReorderRequest, RoutedRound};
 

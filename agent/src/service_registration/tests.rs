@@ -1,4 +1,4 @@
-use crate::fleet::local_service_health::Observer;
+use crate::fleet::local::local_service_health::Observer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 

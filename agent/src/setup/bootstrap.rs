@@ -20,7 +20,7 @@ use super::error::DEFAULT_GRPC_PORT;
 use super::initial_ca::{self, Invitation};
 use super::machine_config::{Machine, MachineError};
 use crate::config::Config;
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
 use crate::node::identity::{Identity, random_key};
 use crate::pki::key_store::KeyStore;
 use crate::raft::initial_log::{self, FIRST_NODE};

@@ -21,7 +21,7 @@ use super::recover::{self, RecoverError};
 use crate::config::Config;
 use crate::doctor::own_addresses::own_interfaces;
 use crate::doctor::{listen_addresses, read};
-use crate::fleet::removal_detection::stored_removal;
+use crate::fleet::membership::removal_detection::stored_removal;
 use crate::node::identity::{Identity, IdentityError};
 
 /// The node name of a machine without a usable configuration.

@@ -10,8 +10,8 @@ use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
 use super::warnings::{Assessment, Topic, Warnings};
-use crate::fleet::member_interfaces::{MemberInterfaces, Misplacement};
-use crate::fleet::node_status::{NodeResponses, successful_responses};
+use crate::fleet::reports::member_interfaces::{MemberInterfaces, Misplacement};
+use crate::fleet::reports::node_status::{NodeResponses, successful_responses};
 use crate::raft::RaftStatus;
 
 pub(super) fn director_subnets(members: &MemberInterfaces<'_>) -> Vec<v1::DirectorSubnet> {

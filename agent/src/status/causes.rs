@@ -20,7 +20,7 @@ use lvsmesh_proto::v1;
 use super::expired_certificates::has_expired_certificate;
 use super::summary::{join_names, vips_of};
 use super::warnings::{Topic, Warning};
-use crate::fleet::node_status::{NodeResponses, holds_set, set_ineligibility};
+use crate::fleet::reports::node_status::{NodeResponses, holds_set, set_ineligibility};
 use crate::raft::RaftStatus;
 
 /// The facts from which causes are derived.

@@ -12,7 +12,7 @@ use lvsmesh_proto::v1;
 use tokio::sync::watch;
 
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::node_status::{
+use crate::fleet::reports::node_status::{
     NodeResponses, holds_set, set_ineligibility, set_tracking_failure,
 };
 

@@ -17,9 +17,9 @@ use lvsmesh_proto::v1;
 
 use super::summary::{join_names, vips_of};
 use super::warnings::{Assessment, Topic, Warnings};
-use crate::fleet::failure_impact::{FailureImpact, single_point_warning};
-use crate::fleet::node_status::{NodeResponses, set_ineligibility, successful_responses};
-use crate::fleet::set_holders::group_holder;
+use crate::fleet::reports::failure_impact::{FailureImpact, single_point_warning};
+use crate::fleet::reports::node_status::{NodeResponses, set_ineligibility, successful_responses};
+use crate::fleet::sets::set_holders::group_holder;
 
 /// Adds warnings about VIP groups that the holder cannot serve, or whose adverts do not reach a standby.
 pub(super) fn add_vip_group_warnings(

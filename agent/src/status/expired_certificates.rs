@@ -3,7 +3,7 @@
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 
-use crate::fleet::node_status::NodeResponses;
+use crate::fleet::reports::node_status::NodeResponses;
 use crate::raft::RaftStatus;
 
 /// Whether node `id` reports a certificate that the other members reject as expired.

@@ -8,7 +8,7 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 
 use super::warnings::{Assessment, Topic, Warnings};
-use crate::fleet::node_status::{NodeResponses, format_service_key, successful_responses};
+use crate::fleet::reports::node_status::{NodeResponses, format_service_key, successful_responses};
 
 /// Maximum number of services that a line names, and of changes that are listed for a VIP group.
 const MAX_LISTED: usize = 16;

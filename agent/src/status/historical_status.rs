@@ -12,7 +12,7 @@ use super::causes::Evidence;
 use super::summary::{summarize, vips_of};
 use super::warnings::{Assessment, Warnings};
 use super::{add_service_warnings, routed_vips, service_status};
-use crate::fleet::node_status::{NodeResponses, base_node_status};
+use crate::fleet::reports::node_status::{NodeResponses, base_node_status};
 use crate::raft::RaftStatus;
 
 /// Builds the status for `past`. The node list comes from the current `state`, not from the history.

@@ -10,10 +10,10 @@ use lvsmesh_kernel::{KernelError, chain};
 use lvsmesh_proto::v1;
 use tokio::sync::watch;
 
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::held_sets::groups_by_ipvs_service;
-use crate::fleet::local_service_health::ProbeTemplates;
+use crate::fleet::local::local_service_health::ProbeTemplates;
+use crate::fleet::sets::held_sets::groups_by_ipvs_service;
 use crate::node::owned_kernel_objects::OwnerRecord;
 
 /// Reads this node's kernel state for API requests, and identifies the objects that lvsmesh created.

@@ -10,7 +10,7 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::SyncState;
 use lvsmesh_proto::v1;
 
-use crate::fleet::node_status::{NodeResponses, successful_responses};
+use crate::fleet::reports::node_status::{NodeResponses, successful_responses};
 
 pub(super) fn statuses(state: &State, has_leader: bool, has_holder: bool) -> Vec<v1::PoolStatus> {
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);

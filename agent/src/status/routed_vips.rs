@@ -12,8 +12,8 @@ use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 
 use super::warnings::{Assessment, Topic, Warnings};
-use crate::fleet::node_status::{NodeResponses, format_service_key};
-use crate::fleet::route_announcement_status::{director_routes, forwarding_directors};
+use crate::fleet::reports::node_status::{NodeResponses, format_service_key};
+use crate::fleet::reports::route_announcement_status::{director_routes, forwarding_directors};
 
 pub(crate) fn group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1::VipStatus {
     status_from_routes(state, vip, director_routes(state, vip, responses))

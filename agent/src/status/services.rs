@@ -8,8 +8,8 @@ use lvsmesh_proto::internal::status::{RealServerState, Severity};
 use lvsmesh_proto::v1;
 
 use super::warnings::{Assessment, Warnings};
-use crate::fleet::fleet_service_health::health_checker_status;
-use crate::fleet::node_status::{NodeResponses, format_service_key};
+use crate::fleet::reports::fleet_service_health::health_checker_status;
+use crate::fleet::reports::node_status::{NodeResponses, format_service_key};
 use crate::raft::RaftStatus;
 
 pub(super) fn service_status(view: &ServiceView, facts: &Facts) -> v1::ServiceStatus {

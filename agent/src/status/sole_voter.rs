@@ -7,8 +7,8 @@ use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1::NodeStatus;
 
-use crate::fleet::node_faults::{lead_alone_command, restored_disk_message};
-use crate::fleet::node_status::NodeResponses;
+use crate::fleet::local::node_faults::{lead_alone_command, restored_disk_message};
+use crate::fleet::reports::node_status::NodeResponses;
 use crate::raft::RaftStatus;
 
 /// Returns the name of the only voter besides `director`, if both are directors.

@@ -7,8 +7,8 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
-use crate::fleet::node_status::{NodeResponses, set_ineligibility, successful_responses};
-use crate::fleet::set_holders::{external_priority, group_holder, has_group};
+use crate::fleet::reports::node_status::{NodeResponses, set_ineligibility, successful_responses};
+use crate::fleet::sets::set_holders::{external_priority, group_holder, has_group};
 
 const NO_DIRECTOR_FIX: &str = "leave keepalived running, and repair a director; `lvs-agent check-config` lists \
     refused scripts. If only keepalived's own address is in the way, stop keepalived instead (docs/migrate.md)";

@@ -17,8 +17,8 @@ use tonic::Status;
 
 use super::ipvs_table::KernelReader;
 use super::{ipvs_table, watch};
-use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::node_status::format_service_key;
+use crate::fleet::calls::leader_forwarding::CallContext;
+use crate::fleet::reports::node_status::format_service_key;
 
 /// Interval between traffic updates. The kernel updates its rate estimates at the same interval.
 pub(crate) const UPDATE_INTERVAL: Duration = Duration::from_secs(2);

@@ -8,9 +8,9 @@ use lvsmesh_proto::v1;
 use super::summary::join_names;
 use super::takeover::takeover_obstacle;
 use super::warnings::{Assessment, Topic, Warnings};
-use crate::fleet::node_status::{NodeResponses, successful_responses};
-use crate::fleet::set_holders::external_priority;
-use crate::fleet::trial_groups::assess_trial;
+use crate::fleet::reports::node_status::{NodeResponses, successful_responses};
+use crate::fleet::reports::trial_groups::assess_trial;
+use crate::fleet::sets::set_holders::external_priority;
 
 pub(super) fn group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1::VipStatus {
     let (trial, problem) = assess_trial(state, vip, responses);

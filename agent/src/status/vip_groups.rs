@@ -16,9 +16,9 @@ use super::routed_vips;
 use super::summary::join_names;
 use super::takeover::takeover_obstacle;
 use super::warnings::{Assessment, Topic, Warnings};
-use crate::fleet::held_sets::sets_without_voter;
-use crate::fleet::node_status::{NodeResponses, successful_responses};
-use crate::fleet::set_holders::{
+use crate::fleet::reports::node_status::{NodeResponses, successful_responses};
+use crate::fleet::sets::held_sets::sets_without_voter;
+use crate::fleet::sets::set_holders::{
     external_priority, group_holder, has_external_daemon, has_group, is_left_to_other_router,
     lagging_holder, served_addresses,
 };

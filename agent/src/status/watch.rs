@@ -15,8 +15,8 @@ use tonic::{Request, Status};
 
 use super::director_states::set_unreachable_times;
 use super::{add_non_member_warning, clear_converged_if_outdated, fleet_status_at};
-use crate::fleet::call_error::CallError;
-use crate::fleet::drains_and_overrides::with_uncommitted_changes;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::changes::drains_and_overrides::with_uncommitted_changes;
 use crate::fleet::handle::FleetHandle;
 use crate::raft::Applied;
 use crate::tls::fingerprint::{Fingerprint, fingerprint_of};

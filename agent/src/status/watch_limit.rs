@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures_util::{Stream, StreamExt as _};
 use tonic::Request;
 
-use crate::fleet::call_error::CallError;
+use crate::fleet::calls::call_error::CallError;
 use crate::tls::peer_identity::Caller;
 
 const MAX_WATCHES: usize = 1024;

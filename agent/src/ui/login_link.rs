@@ -11,8 +11,8 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use super::access_control::WebUi;
 use super::certificate::UiCertificate;
 use super::sessions::{LOGIN_TOKEN_LIFETIME, Session};
-use crate::fleet::call_error::CallError;
-use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::tls::fingerprint::fingerprint_of;
 use crate::tls::peer_identity::Caller;
 

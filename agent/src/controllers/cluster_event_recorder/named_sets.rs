@@ -14,7 +14,7 @@ use lvsmesh_kernel::clock::raw_now;
 
 use super::EventMonitor;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::node_status::{set_ineligibility, set_tracking_failure};
+use crate::fleet::reports::node_status::{set_ineligibility, set_tracking_failure};
 
 /// Returns the facts about named sets, without reasons. The leader reports all sets, and a holder without a leader only
 /// its own.

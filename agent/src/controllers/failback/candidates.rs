@@ -10,8 +10,8 @@ use lvsmesh_core::model::{Failback, Member, NodeId};
 use lvsmesh_core::state::State;
 
 use crate::controllers::vip_handover::Handover;
-use crate::fleet::fleet_view::set_view;
-use crate::fleet::node_status::NodeResponses;
+use crate::fleet::reports::fleet_view::set_view;
+use crate::fleet::reports::node_status::NodeResponses;
 
 /// A preferred director, as one poll found it.
 pub(super) struct Candidate {

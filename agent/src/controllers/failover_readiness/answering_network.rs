@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::{CHECK_INTERVAL, Prober};
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::member_interfaces::MemberInterfaces;
+use crate::fleet::reports::member_interfaces::MemberInterfaces;
 
 /// The ARP cache of this thread's network namespace.
 const ARP_CACHE: &str = "/proc/thread-self/net/arp";

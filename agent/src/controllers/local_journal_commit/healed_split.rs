@@ -16,9 +16,9 @@ use lvsmesh_proto::convert::decode_entry;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::time::{Instant, sleep};
 
+use crate::fleet::changes::served_state::{ServedState, Servers};
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::node_status::successful_responses;
-use crate::fleet::served_state::{ServedState, Servers};
+use crate::fleet::reports::node_status::successful_responses;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// For how long a former holder's results count, and a holder tries to get them.

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::config::Config;
-use crate::fleet::held_sets::groups_allowed_on;
+use crate::fleet::sets::held_sets::groups_allowed_on;
 use crate::node::spare_records;
 
 const READ_INTERVAL: Duration = Duration::from_secs(5);

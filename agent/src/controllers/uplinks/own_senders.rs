@@ -9,7 +9,7 @@ use lvsmesh_core::model::Vip;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::internal::machine_macs;
 
-use crate::fleet::evidence::Evidence;
+use crate::fleet::local::evidence::Evidence;
 use crate::lease::{LeaseCommand, LeaseHandle};
 
 /// Passes the machine's MAC addresses to the lease thread and to the fitness reports. The reports also get the

@@ -10,7 +10,7 @@ use lvsmesh_core::vip_engine::internal::MoveError;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::local_service_health::{FailoverState, Observer};
+use crate::fleet::local::local_service_health::{FailoverState, Observer};
 use crate::lease::Tenure;
 
 /// Maximum wait for the fitness report of a successor that has just started or applied a revision.

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::Hooks;
 use crate::config::Config;
-use crate::fleet::set_authority::SetAuthority;
+use crate::fleet::sets::set_authority::SetAuthority;
 use crate::health::track::results::TrackedResults;
 use crate::lease::LeaseStatus;
 use crate::raft::Applied;

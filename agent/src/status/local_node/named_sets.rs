@@ -8,7 +8,7 @@ use lvsmesh_core::model::internal::SetName;
 use lvsmesh_proto::internal::v1::SetState;
 
 use super::LocalNode;
-use crate::fleet::fitness_report::set_state;
+use crate::fleet::reports::fitness_report::set_state;
 
 impl LocalNode {
     /// `is_lowered` and `is_outdated` are those of the ranking controller's last published view.

@@ -10,7 +10,7 @@ use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 
 use super::{LocalNode, Snapshot};
-use crate::fleet::fleet_view::LOG_LAG_WARNING;
+use crate::fleet::reports::fleet_view::LOG_LAG_WARNING;
 use crate::health::track::by_set::unknown_set_warnings;
 use crate::reconcile::NodeReport;
 

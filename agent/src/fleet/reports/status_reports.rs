@@ -16,10 +16,10 @@ use tokio::time::{interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::handle::FleetHandle;
-use super::leader_task;
 use super::node_status::{NodeResponses, check_responder};
 use super::status_report_store::StatusReports;
+use crate::fleet::changes::leader_task;
+use crate::fleet::handle::FleetHandle;
 
 /// Time for which status changes are collected into one report.
 const DEBOUNCE: Duration = Duration::from_millis(50);

@@ -10,11 +10,11 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;
 
 use super::fitness_report::set_reports;
-use super::handle::FleetHandle;
-use super::held_sets::groups_by_ipvs_service;
 use super::node_status::{
     NodeResponses, holds_set, reported_holder, reported_set_holder, successful_responses,
 };
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::sets::held_sets::groups_by_ipvs_service;
 
 pub(crate) const fn hold_state(holding: bool, leased: bool) -> Hold {
     match (holding, leased) {

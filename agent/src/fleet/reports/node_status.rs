@@ -17,7 +17,7 @@ use lvsmesh_proto::internal::v1::{SelfRequest, SelfResponse};
 use lvsmesh_proto::v1;
 use tokio::task::JoinSet;
 
-use super::handle::FleetHandle;
+use crate::fleet::handle::FleetHandle;
 use crate::raft::RaftStatus;
 use crate::transport::channels::one_line;
 

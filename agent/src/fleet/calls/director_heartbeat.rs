@@ -7,7 +7,7 @@ use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::{ReportRoutesResponse, RouteReports};
 
 use super::call_error::CallError;
-use super::handle::FleetHandle;
+use crate::fleet::handle::FleetHandle;
 
 /// Sends one heartbeat. Returns `None` if there is no leader that can commit. The caller sets a timeout.
 pub(crate) async fn send_to_leader(

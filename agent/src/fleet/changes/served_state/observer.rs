@@ -8,7 +8,7 @@ use lvsmesh_core::command::Command;
 use tokio::sync::watch;
 
 use super::{ServedState, Servers};
-use crate::fleet::leader_task::Proposer;
+use crate::fleet::changes::leader_task::Proposer;
 
 /// Submits the results of one run of the health checks or of discovery. The run ends at the next recheck.
 #[derive(Clone, Debug)]

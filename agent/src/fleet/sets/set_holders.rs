@@ -10,7 +10,9 @@ use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;
 
-use super::node_status::{NodeResponses, holds_set, reported_holder, successful_responses};
+use crate::fleet::reports::node_status::{
+    NodeResponses, holds_set, reported_holder, successful_responses,
+};
 
 /// Whether the node has one of the group's addresses, or has claimed a group without addresses.
 pub(crate) fn has_group(response: &SelfResponse, vip: &Vip) -> bool {
@@ -55,7 +57,7 @@ pub(crate) fn is_left_to_other_router(vip: &Vip, responses: &NodeResponses) -> b
 }
 
 /// Whether several holders of the group's failover set have the group.
-pub(super) fn is_contested(vip: &Vip, responses: &NodeResponses) -> bool {
+pub(in crate::fleet) fn is_contested(vip: &Vip, responses: &NodeResponses) -> bool {
     successful_responses(responses)
         .filter(|(_, it)| holds_set(it, &vip.failover_set) && has_group(it, vip))
         .count()

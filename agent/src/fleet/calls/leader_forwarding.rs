@@ -18,8 +18,8 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, ConnectError, Request, Status};
 
 use super::call_error::CallError;
-use super::removal_detection::MembershipState;
 use super::timeouts::Timeouts;
+use crate::fleet::membership::removal_detection::MembershipState;
 use crate::raft::{ProposeError, RaftHandle};
 use crate::telemetry::propagate;
 use crate::tls::peer_identity::{Caller, Grant};
@@ -428,7 +428,7 @@ pub use crate::released_paths::aliases::fleet_leader_forwarding::*;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::removal_detection::NonMember;
+    use crate::fleet::membership::removal_detection::NonMember;
     use crate::tls::peer_identity::{Peer, PeerKind};
 
     fn caller_with_certificate(kind: PeerKind) -> Caller {

@@ -211,7 +211,7 @@ mod tests {
         };
         let source = include_str!("details.rs");
         let source = source.split("#[cfg(test)]").next().unwrap().replace("REMOTE", "");
-        let protos = include_str!("../../../../proto/lvsmesh/v1/control.proto");
+        let protos = include_str!("../../../../../proto/lvsmesh/v1/control.proto");
         let head = protos.split("service Control {").next().unwrap();
         let (in_source, in_proto) = (quoted_reasons(&source, '"'), quoted_reasons(head, '`'));
         assert!(in_source.len() > 30, "{in_source:?}");

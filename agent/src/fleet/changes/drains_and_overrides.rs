@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
 use super::audit::audit_entry;
-use super::call_error::CallError;
-use super::handle::FleetHandle;
-use super::leader_forwarding::{CallContext, map_remote_status};
-use super::node_status::{
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::{CallContext, map_remote_status};
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::reports::node_status::{
     NodeResponses, holds_any_set, reported_set_holder, successful_responses, uncommitted_entries,
 };
 use crate::transport::channels::Channels;
@@ -53,7 +53,8 @@ impl HasWarnings for v1::SetOverrideResponse {
 }
 
 impl FleetHandle {
-    /// Like [`super::leader_forwarding::Leader::call`], but runs the call on each holder while the log cannot commit.
+    /// Like [`crate::fleet::calls::leader_forwarding::Leader::call`], but runs the call on each holder while the log
+    /// cannot commit.
     pub(crate) async fn call_leader_or_holder<T, L, R>(
         &self,
         context: &CallContext,

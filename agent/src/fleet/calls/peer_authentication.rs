@@ -7,9 +7,9 @@ use lvsmesh_core::peer_identity::{Claim, FleetView, Identified, Mismatch};
 use tonic::Request;
 
 use super::call_error::CallError;
-use super::clone_detection::{Claimant, CloneDetector};
-use super::handle::FleetHandle;
-use super::removal_detection::{self, NonMember};
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::membership::clone_detection::{Claimant, CloneDetector};
+use crate::fleet::membership::removal_detection::{self, NonMember};
 
 /// Result of checking whether a caller that claims to be a node is a fleet member.
 #[derive(Clone, Debug, PartialEq, Eq)]

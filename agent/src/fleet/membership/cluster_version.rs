@@ -8,11 +8,11 @@ use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use tokio::sync::RwLockReadGuard;
 
-use super::audit::audit_entry;
-use super::call_error::CallError;
-use super::handle::FleetHandle;
-use super::leader_forwarding::CallContext;
-use super::node_status::NodeResponses;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
+use crate::fleet::changes::audit::audit_entry;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::reports::node_status::NodeResponses;
 
 /// Returns the feature level requirement of an `lvsctl` subcommand.
 pub(crate) fn subcommand_level_requirement(subcommand: &str, feature: Feature) -> Need {
@@ -39,7 +39,7 @@ impl FleetHandle {
     ///
     /// # Errors
     ///
-    /// See [`Self::check_member_feature_levels`] and [`super::leader_forwarding::Leader::propose`].
+    /// See [`Self::check_member_feature_levels`] and [`crate::fleet::calls::leader_forwarding::Leader::propose`].
     pub(crate) async fn raise_cluster_version(
         &self,
         context: &CallContext,
@@ -149,7 +149,7 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1};
-    use crate::fleet::node_status::NodeError;
+    use crate::fleet::reports::node_status::NodeError;
 
     #[test]
     fn new_document_feature_is_rejected_if_a_member_is_too_old_or_unreachable() {

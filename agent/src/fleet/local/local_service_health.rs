@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use super::evidence::Evidence;
 use super::node_faults::{FaultSenders, NodeFaults};
 use super::notify_results::NotifyResults;
-use super::route_announcement_status::OwnRoutes;
+use crate::fleet::reports::route_announcement_status::OwnRoutes;
 use crate::lease::{LeaseStatus, Tenure};
 use crate::reconcile::NodeReport;
 

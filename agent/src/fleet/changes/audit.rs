@@ -4,9 +4,9 @@ use lvsmesh_core::command::{AuditRecord, Command, Outcome};
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 
-use super::call_error::CallError;
-use super::handle::FleetHandle;
-use super::leader_forwarding::CallContext;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
+use crate::fleet::handle::FleetHandle;
 
 impl FleetHandle {
     /// Proposes an operator's command with an audit entry. `description` is the equivalent `lvsctl` command line,
@@ -14,7 +14,7 @@ impl FleetHandle {
     ///
     /// # Errors
     ///
-    /// See [`super::leader_forwarding::Leader::propose`].
+    /// See [`crate::fleet::calls::leader_forwarding::Leader::propose`].
     pub(crate) async fn propose_audited(
         &self,
         context: &CallContext,
@@ -29,7 +29,7 @@ impl FleetHandle {
     ///
     /// # Errors
     ///
-    /// See [`super::leader_forwarding::Leader::propose`].
+    /// See [`crate::fleet::calls::leader_forwarding::Leader::propose`].
     pub(crate) async fn propose_idempotent(
         &self,
         context: &CallContext,
@@ -54,7 +54,7 @@ impl FleetHandle {
     ///
     /// # Errors
     ///
-    /// See [`super::leader_forwarding::Leader::propose`].
+    /// See [`crate::fleet::calls::leader_forwarding::Leader::propose`].
     pub(crate) async fn record_audit_entry(
         &self,
         context: &CallContext,
@@ -76,7 +76,7 @@ impl FleetHandle {
     }
 }
 
-pub(super) fn audit_entry(context: &CallContext, description: String) -> AuditRecord {
+pub(in crate::fleet) fn audit_entry(context: &CallContext, description: String) -> AuditRecord {
     AuditRecord {
         author: context.author.clone(),
         from: context.from.map_or_else(String::new, |address| address.to_string()),

@@ -17,10 +17,10 @@ use super::node_status::{
     NodeResponses, holds_any_set, reported_holder, set_tracking_failure, successful_responses,
 };
 use super::route_announcement_status::{director_routes, forwarding_directors};
-use super::set_holders::{
+use super::trial_groups::trial_problems;
+use crate::fleet::sets::set_holders::{
     external_priority, group_holder, is_contested, lagging_holder, served_addresses,
 };
-use super::trial_groups::trial_problems;
 
 /// Collects the inputs for rating each service's health. `has_quorum` is whether most voters follow a leader.
 pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum: bool) -> Facts {

@@ -8,9 +8,9 @@ use tokio::time::timeout_at;
 use tonic::{Code, Response, Status};
 
 use super::call_error::CallError;
-use super::handle::FleetHandle;
 use super::leader_forwarding::{CallContext, map_remote_status};
-use super::node_status::reported_set_holder;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::reports::node_status::reported_set_holder;
 use crate::transport::authenticator::PeerChannel;
 use crate::transport::channels::one_line;
 

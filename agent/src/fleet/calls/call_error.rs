@@ -13,7 +13,7 @@ use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_proto::v1;
 use tonic::{Code, Status};
 
-use super::removal_detection::NonMember;
+use crate::fleet::membership::removal_detection::NonMember;
 use crate::tls::peer_identity::{Peer, PeerError};
 use crate::transport::trailers::{
     NO_LOG, NO_MEMBER, NO_QUORUM, NOT_LEADER, TOKEN, UNCONFIRMED, UNCONFIRMED_YET, WRONG_NODE,

@@ -5,10 +5,10 @@ use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::v1::ResignRequest;
 use tokio::time::{Instant, timeout_at};
 
-use super::call_error::CallError;
-use super::handle::FleetHandle;
-use super::leader_forwarding::CallContext;
 use super::voter_shutdown_notices::{Resignation, Resignations};
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
+use crate::fleet::handle::FleetHandle;
 
 impl FleetHandle {
     /// Gives up this node's vote before a clean shutdown if the other of two voters would otherwise lose its quorum and

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::handle::FleetHandle;
+use crate::fleet::handle::FleetHandle;
 use crate::telemetry::propagate;
 
 /// Maximum time between a notice and the move whose event uses its reason.

@@ -9,7 +9,7 @@ use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::state::State;
 use lvsmesh_core::{document, membership};
 
-use super::handle::FleetHandle;
+use crate::fleet::handle::FleetHandle;
 
 impl FleetHandle {
     /// Returns the failover sets that this node holds or is about to, including the default set.

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use tracing::Instrument as _;
 
 use super::failover_traces::handover_span;
-use super::handle::FleetHandle;
+use crate::fleet::handle::FleetHandle;
 use crate::lease::format_vips;
 use crate::transport::channels::one_line;
 

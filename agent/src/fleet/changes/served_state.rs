@@ -20,9 +20,9 @@ use lvsmesh_kernel::clock::unix_ms;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::passing_servers::PassingServers;
-use super::set_authority::SetAuthority;
-use super::watch_channel::send_if_changed;
+use crate::fleet::local::passing_servers::PassingServers;
+use crate::fleet::local::watch_channel::send_if_changed;
+use crate::fleet::sets::set_authority::SetAuthority;
 use crate::lease::Tenure;
 use crate::raft::{Applied, ProposeError, RaftHandle};
 pub(crate) use observer::Observer;
@@ -326,7 +326,7 @@ impl ServedState {
     }
 
     /// Returns the events that only the served state has, oldest first, with the number 0.
-    pub(super) fn uncommitted_events(&self) -> Vec<Event> {
+    pub(in crate::fleet) fn uncommitted_events(&self) -> Vec<Event> {
         self.refresh();
         let local = self.lock();
         let last_committed = local.replicated_state.events().reported_state().last;
