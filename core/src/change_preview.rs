@@ -3,6 +3,8 @@
 //! The inputs are the replicated state, a command that is not yet in the log, and a node's observed kernel state. The
 //! resulting operations have two phases. The first runs immediately. The second runs after the real servers report
 //! readiness, because directors send them no traffic before that.
+//!
+//! This is what `lvsctl plan` shows. The module [`plan`](crate::plan) only compares kernel states.
 
 mod addresses;
 mod client_effects;

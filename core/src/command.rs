@@ -109,8 +109,12 @@ pub enum Command {
         which: String,
     },
     /// Change the desired state, and roll the change back unless it is confirmed.
+    ///
+    /// The change is committed. Trying a change before its commit (`change_preview/trying.rs`) does not use this entry.
     Try(TentativeChange),
     /// Confirm or roll back the pending change, or record its remaining time.
+    ///
+    /// This trial is that of a change that awaits confirmation, not that of a VIP group (`vips[].trial`).
     Trial {
         /// The revision that awaits confirmation.
         revision: u64,
@@ -419,6 +423,8 @@ pub enum Rejection {
     #[error("the limit of {MAX_TOKENS} join tokens is reached")]
     TooManyTokens,
     /// The revision was already confirmed or rolled back, or never awaited confirmation.
+    ///
+    /// This trial is that of a change, not that of a VIP group (`vips[].trial`).
     #[error("revision {revision} is not awaiting confirmation")]
     NotOnTrial { revision: u64 },
     #[error("node `{name}` is the fleet's last voter and cannot be removed")]

@@ -80,6 +80,8 @@ pub enum Kind {
     /// A node's certificate expires soon and has not been renewed.
     CertificateEnds,
     /// A change is awaiting confirmation and will be rolled back without it.
+    ///
+    /// This trial is that of a change, not that of a VIP group (`vips[].trial`).
     OnTrial,
     /// An operator confirmed a change.
     Confirmed,
@@ -138,6 +140,8 @@ pub enum Kind {
     #[doc(hidden)]
     DirectorUndrained,
     /// Another machine, or none, serves a VIP group on trial.
+    ///
+    /// This trial is `vips[].trial`, not that of a change that awaits confirmation ([`Self::OnTrial`]).
     #[doc(hidden)]
     TrialVipMoved,
 }

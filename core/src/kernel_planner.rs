@@ -3,6 +3,8 @@
 //! The inputs are the [`State`](crate::state::State), the node ID and what the node holds. The output is a
 //! [`NodePlan`](crate::plan::NodePlan). [`explain()`] and [`explain_weights()`] describe the same decisions as text.
 //! One function decides real server eligibility for all of them, so status output never contradicts the IPVS table.
+//!
+//! A plan here is a desired state. The operations that reach it are computed in [`plan`](crate::plan).
 
 mod connection_expiry;
 mod conntrack_rules;

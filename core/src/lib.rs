@@ -13,6 +13,17 @@
 //! [`health_probes`], [`discovery`], [`failback`], [`director_ranking`], [`auto_rollback`], [`events`], [`notify`],
 //! [`service_registration`] and [`pki`]. [`packet`] has ARP and NDP, and [`version`] the feature levels.
 //!
+//! # Words with several meanings
+//!
+//! | word | meaning | names |
+//! |---|---|---|
+//! | trial | a committed change that awaits confirmation | `Command::Try`, `Command::Trial`, `OnTrial` |
+//! | trial | a VIP group that the fleet only watches, usually beside keepalived | `vips[].trial`, `trial_observer` |
+//! | trying | probes that test a change before it is committed | `TryPlan` |
+//! | plan | one node's desired kernel state | [`kernel_planner`], `NodePlan` |
+//! | plan | the operations that bring a kernel to that state | [`plan`], `Plan` |
+//! | plan | the preview of a change | `lvsctl plan`, [`change_preview`] |
+//!
 //! # Stability
 //!
 //! This crate is internal to lvsmesh; the supported API is gRPC (`docs/reference/grpc.md`). Released paths, signatures,

@@ -5,6 +5,9 @@
 //! further decisions.
 //!
 //! The modules here define the data types, and `diff/` compares them.
+//!
+//! This is not `lvsctl plan`, which is [`change_preview`](crate::change_preview). The desired state comes from
+//! [`kernel_planner`](crate::kernel_planner).
 
 pub mod action;
 mod addresses_and_sysctls;

@@ -98,7 +98,7 @@ pub enum Feature {
     OperatorLifetimes,
     /// The event log also keeps older events that do not follow from health checks.
     OlderEvents,
-    /// VIP groups on trial.
+    /// VIP groups on trial (`vips[].trial`).
     #[doc(hidden)]
     Trials,
     /// Events for a director's drain, and for a pending change that an operator rolls back.

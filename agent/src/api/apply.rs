@@ -242,7 +242,7 @@ pub(super) async fn apply_on_leader(
     }
 }
 
-/// Rejects `--confirm-within` for a change whose rollback would put a served group on trial.
+/// Rejects `--confirm-within` for a change whose rollback would put a served VIP group on trial (`vips[].trial`).
 fn refuse_rollback_into_trial(document: &Document, state: &State) -> Result<(), CallError> {
     // The pending change may be confirmed before this one is committed, so either document can be the target.
     let pending_target = state.pending_change().map(|pending| &pending.before);

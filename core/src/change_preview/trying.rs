@@ -2,6 +2,9 @@
 //!
 //! [`TryPlan`] depends only on the state and the change, so every director derives the same probes. The leader gives
 //! each director an [`Assignment`], and combines their [`TryResults`] into [`Findings`] for the preview.
+//!
+//! Trying is not a trial: that word means a committed change that awaits confirmation, or a VIP group that the fleet
+//! only watches.
 
 mod assignments;
 mod findings;
@@ -39,7 +42,7 @@ const MAX_DIRECT_SERVERS: usize = 64;
 /// Maximum number of serving servers that get the same probe as the new ones.
 const MAX_CONTROLS: usize = 3;
 
-/// The probes that test a change.
+/// The probes that test a change before its commit. It has no kernel operations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TryPlan {
     pools: Vec<PoolPlan>,

@@ -1,4 +1,7 @@
 //! VIP groups on trial, which the fleet only watches (ADR 0007).
+//!
+//! Such a group has `vips[].trial`, and is usually still served by keepalived. For the trial of a change that awaits
+//! confirmation, see `auto_rollback.rs`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

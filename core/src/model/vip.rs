@@ -53,6 +53,8 @@ pub struct Vip {
     /// [`Routed::directors`] instead.
     pub directors: Vec<String>,
     /// Whether the fleet only watches the group: no agent claims it, or changes its kernel for it (ADR 0007).
+    ///
+    /// Such a group is *on trial*, usually beside keepalived. This is unrelated to a change that awaits confirmation.
     #[doc(hidden)]
     pub trial: bool,
     /// Whether one IPv4 VIP in each subnet is added with its prefix length, unless an address of the machine overlaps

@@ -12,7 +12,7 @@ use super::ipvs_settings::WantedGlobals;
 use super::ipvs_table::{ServiceKey, Table};
 use crate::model::Vip;
 
-/// The desired kernel state of one node.
+/// The desired kernel state of one node. A [`Plan`](super::Plan) has the operations that reach it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodePlan {
     /// The document revision that the plan was computed from.

@@ -66,7 +66,7 @@ pub struct Parts {
     /// The idempotency cache.
     pub answered: IdempotencyCache,
     pub events: Events,
-    /// Set while the current revision awaits confirmation.
+    /// Set while the current revision awaits confirmation. This is unrelated to VIP groups on trial.
     pub trial: Option<PendingChange>,
     /// Route reports and director drains for routed VIP groups.
     pub routes: Routes,

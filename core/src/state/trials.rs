@@ -1,4 +1,7 @@
 //! Access to the VIP groups on trial, which [`State::document`] omits (ADR 0007).
+//!
+//! Such a group has `vips[].trial`, and is usually still served by keepalived. For the trial of a change that awaits
+//! confirmation, see `auto_rollback.rs`.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -17,7 +20,7 @@ impl State {
         self.history.document()
     }
 
-    /// Whether [`Self::document`] omits a group on trial.
+    /// Whether [`Self::document`] omits a VIP group on trial. A change that awaits confirmation does not count.
     #[doc(hidden)]
     #[must_use]
     pub fn has_trials(&self) -> bool {
@@ -43,7 +46,8 @@ impl State {
             && !has_groups(self.document())
     }
 
-    /// Returns the state as if all trials had ended. It is only for previews: no plan from it may be applied.
+    /// Returns the state as if the trials of all VIP groups had ended. It is only for previews: no plan from it may be
+    /// applied.
     #[doc(hidden)]
     #[must_use]
     pub fn as_if_trials_ended(&self) -> Cow<'_, Self> {

@@ -150,7 +150,7 @@ pub enum CallError {
     /// The command was committed, but the state machine rejected it, so nothing changed.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// No change is awaiting confirmation.
+    /// No change is awaiting confirmation. This is unrelated to VIP groups on trial.
     #[error("no change is awaiting confirmation")]
     NoTrial,
     /// A majority of the voters is unreachable, or has not elected a leader in time.

@@ -29,7 +29,7 @@ use crate::plan::ipvs_table::{Destination, ServiceKey};
 use crate::plan::observed_kernel_state::Owned;
 use crate::plan::router_advertisements::{IPV6_FORWARDING_SYSCTL, is_accept_ra};
 
-/// The operations and ownership changes of one reconcile round.
+/// The operations and ownership changes of one reconcile round. They lead to a [`NodePlan`](crate::plan::NodePlan).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The operations, in execution order.
