@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
 use lvsmesh_core::kernel_planner::plan_node;
-use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{
-    Attach, Checksum, Coexist, Document, Fleet, NodeId, Pool, RealServer, Role, Service, Vip, Vrrp,
-    VrrpVersion,
+    Attach, Checksum, Coexist, Document, Fleet, NodeId, Pool, RealServer, Role, Service, SetName,
+    Vip, Vrrp, VrrpVersion,
 };
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::address::Link;

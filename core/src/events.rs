@@ -16,7 +16,7 @@ pub use node_monitor::{ClusterSample, Leadership, NodeMonitor};
 #[doc(hidden)]
 pub use outage_starts::OutageStarts;
 
-use crate::model::internal::SetName;
+use crate::model::SetName;
 
 /// An entry in the fleet's event log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -32,6 +32,8 @@ use std::time::Duration;
 
 pub use discovery::*;
 pub use document_delta::*;
+#[doc(hidden)]
+pub use failover_set::SetName;
 pub use forwarding::*;
 pub use health_check::*;
 pub use ipvs::{Connections, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// Scripts or tracked items, by name.

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use lvsmesh_core::change_preview::{Impact, key_impact};
 use lvsmesh_core::document::objects;
-use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{
-    Attach, Auth, Checksum, Coexist, Document, NoQuorum, Peers, Vip, VrrpVersion,
+    Attach, Auth, Checksum, Coexist, Document, NoQuorum, Peers, SetName, Vip, VrrpVersion,
 };
 
 use crate::default_config;

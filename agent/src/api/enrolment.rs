@@ -238,8 +238,7 @@ pub(super) fn share_ca_key(
 mod tests {
     use std::net::SocketAddr;
 
-    use lvsmesh_core::model::Sync;
-    use lvsmesh_core::model::internal::SetName;
+    use lvsmesh_core::model::{SetName, Sync};
 
     use super::*;
     use crate::fixtures::{ip, reference_document};

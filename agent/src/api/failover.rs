@@ -1,7 +1,6 @@
 //! `lvsctl failover`: moves a failover set to another director. The leader moves the default set.
 
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Document, Member, Vip};
+use lvsmesh_core::model::{Document, Member, SetName, Vip};
 use lvsmesh_proto::internal::v1::AnnounceRequest;
 use lvsmesh_proto::v1;
 use tokio::time::timeout;

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use lvsmesh_core::change_preview::LiveDirectors;
 use lvsmesh_core::director_ranking::{Fitness, Programs};
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{NodeId, Vip};
+use lvsmesh_core::model::{NodeId, SetName, Vip};
 use lvsmesh_core::service_health::{Facts, Reason};
 use lvsmesh_core::state::State;
 

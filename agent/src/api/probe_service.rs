@@ -1,7 +1,7 @@
 //! `ProbeService`: each director that forwards the service tests its own paths.
 
 use futures_util::future::join_all;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_proto::v1;
 use tonic::{Request, Status};
 

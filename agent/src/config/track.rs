@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 
 use super::check_programs::{self, Checks};
 use super::errors::{AddressError, KeyError, ValueError};

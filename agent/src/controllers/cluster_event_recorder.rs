@@ -18,8 +18,7 @@ use lvsmesh_core::events::{
 };
 use lvsmesh_core::failover::{FleetView, Hold};
 use lvsmesh_core::health_probes::HealthView;
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Member, NodeId, redacted};
+use lvsmesh_core::model::{Member, NodeId, SetName, redacted};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};

@@ -11,8 +11,7 @@ use lvsmesh_core::failover::internal::{
     Controllers, Inquiries, Inquiry, ItemInquiries, PeerSenders,
 };
 use lvsmesh_core::failover::{FleetView, Hold, Local, Move, NodeView, Posture, Reports, TICK};
-use lvsmesh_core::model::NodeId;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::version::Feature;

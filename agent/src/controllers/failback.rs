@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lvsmesh_core::failback::{Machine, Observation, POLL_INTERVAL, Until, Verdict, Waiting};
-use lvsmesh_core::model::Member;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Member, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::chain;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use lvsmesh_core::events::{Event, Kind};
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::clock::raw_now;
 use opentelemetry::KeyValue;

@@ -10,8 +10,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use lvsmesh_core::kernel_planner::internal::vip_group_of;
-use lvsmesh_core::model::Member;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Member, SetName};
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::plan::hash_schedulers::{order_digest, servers_to_reinsert};
 use lvsmesh_core::routed_vips::OrderRank;

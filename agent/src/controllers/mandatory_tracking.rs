@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use lvsmesh_core::failover::TICK;
 use lvsmesh_core::kernel_planner::internal::{BlockedVips, Exclusion, blocked_vips};
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Document, NodeId, Vip};
+use lvsmesh_core::model::{Document, NodeId, SetName, Vip};
 use lvsmesh_core::vrrp::Master;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::internal::{EXCLUSION_TABLE, TableWatch};

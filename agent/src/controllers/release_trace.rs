@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
-use lvsmesh_core::model::Member;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Member, SetName};
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::internal::v1::RecallRequest;
 use opentelemetry::KeyValue;

@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use lvsmesh_core::model::Member;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Member, SetName};
 use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::internal::v1::RouteReports;

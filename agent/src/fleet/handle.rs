@@ -7,7 +7,7 @@ use std::sync::Arc;
 use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::events::Event;
 use lvsmesh_core::failover::internal::SetReport;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::sync::RwLock;

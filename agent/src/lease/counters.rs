@@ -6,8 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use lvsmesh_core::lease::LinkLoss;
-use lvsmesh_core::model::NodeId;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
 use tokio::sync::watch;

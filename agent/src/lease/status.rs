@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use lvsmesh_core::failover::Rival;
 use lvsmesh_core::failover::internal::SenderId;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::vip_engine::internal::SetStatus;
 pub use lvsmesh_core::vip_engine::internal::Tenure;

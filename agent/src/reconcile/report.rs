@@ -7,8 +7,7 @@ use std::time::Instant;
 
 use lvsmesh_core::doctor::Finding;
 use lvsmesh_core::kernel_planner::found_services::Preview;
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Document, NodeId};
+use lvsmesh_core::model::{Document, NodeId, SetName};
 use lvsmesh_core::plan::hash_schedulers::digest;
 use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey, address_faults};
 use lvsmesh_core::routed_vips::GroupTable;

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::kernel_planner::internal::Holdings;
 use lvsmesh_core::lease::Input;
-use lvsmesh_core::model::Document;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Document, SetName};
 
 use crate::lease::{LeaseCommand, LeaseHandle, LeaseInputs, Tenure};
 

@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use lvsmesh_core::kernel_planner::internal::Holdings;
 use lvsmesh_core::lease::Input;
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Attach, Document, NodeId, Protocol, Scheduler};
+use lvsmesh_core::model::{Attach, Document, NodeId, Protocol, Scheduler, SetName};
 use lvsmesh_core::plan::{Address, Owned, ServiceKey, ServiceSpec, Sysctl, VirtualService};
 use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::fake::{FakeKernel, FakeState};

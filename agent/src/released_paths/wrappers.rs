@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use lvsmesh_core::command::Candidate;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::pki::join_tokens::JoinTokens;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

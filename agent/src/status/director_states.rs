@@ -2,8 +2,7 @@
 
 use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::events::Kind;
-use lvsmesh_core::model::NodeId;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::internal::status::{DirectorState, TrackResult};

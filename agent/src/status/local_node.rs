@@ -19,7 +19,7 @@ use lvsmesh_core::failover::internal::SetReport;
 use lvsmesh_core::failover::is_drained;
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::kernel_planner::Interfaces;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::convert::encode_entry_at;

@@ -3,8 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use lvsmesh_core::model::Document;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Document, SetName};
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_proto::internal::status::{DirectorState, EMPTY_FLEET_STATE, Severity};
 use lvsmesh_proto::v1;

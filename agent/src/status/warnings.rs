@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::failover::Outage;
 use lvsmesh_core::kernel_planner::RealServerView;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use lvsmesh_core::events::{Event, Kind};
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::{MAX_EVENTS, State};
 use opentelemetry::trace::{SpanContext, TraceContextExt as _};
 use tracing::{Level, Span};

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::command::RevisionSummary;
 use lvsmesh_core::events::Event;
-use lvsmesh_core::model::internal::{PoolIndex, SetName};
+use lvsmesh_core::model::SetName;
+use lvsmesh_core::model::internal::PoolIndex;
 use lvsmesh_core::released_text::internal::AuditedCommand;
 use lvsmesh_core::service_health::Level;
 use lvsmesh_core::state::State;

@@ -9,8 +9,7 @@ use super::{Findings, ProjectedState, Usage, addresses, keys, services};
 use crate::director_ranking::Programs;
 use crate::doctor::internal::OwnInterface;
 use crate::document::changed_keys::{self, ChangedKeys};
-use crate::model::internal::SetName;
-use crate::model::{Document, NodeId, Vip};
+use crate::model::{Document, NodeId, SetName, Vip};
 use crate::state::State;
 
 /// Maximum number of names or addresses that one line lists.

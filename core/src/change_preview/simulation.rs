@@ -11,8 +11,7 @@ use crate::failover::internal::{SetOutage, SetReport};
 use crate::failover::{FleetView, Hold, Loss, NodeView, Outage};
 use crate::kernel_planner::{ServiceView, explain, plan_node};
 use crate::membership::voters;
-use crate::model::internal::SetName;
-use crate::model::{Document, Member, NodeId, Unserved, Vip};
+use crate::model::{Document, Member, NodeId, SetName, Unserved, Vip};
 use crate::state::State;
 
 /// The health check failure reported for a dead machine.

@@ -7,10 +7,9 @@ use super::*;
 use crate::command::{Apply, Candidate};
 use crate::director_ranking::Programs;
 use crate::doctor::internal::OwnInterface;
-use crate::model::internal::SetName;
 use crate::model::{
     Attach, Check, CheckKind, Document, Fleet, Forwarding, Listen, Marking, Pool, PoolSource,
-    PortRange, RealServer, Role, Scheduler, Service, Sorry, Vip, VipRoute,
+    PortRange, RealServer, Role, Scheduler, Service, SetName, Sorry, Vip, VipRoute,
 };
 
 pub(super) fn ip(last: u8) -> IpAddr {

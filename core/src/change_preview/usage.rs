@@ -6,8 +6,10 @@ use std::net::SocketAddr;
 use super::client_effects::{ClientEffect, Impact, LiveDirectors, by_name};
 use super::services::{Listeners, ports};
 use crate::kernel_planner::{ServiceView, socket_accepts};
-use crate::model::internal::{PoolIndex, SetName};
-use crate::model::{Document, NodeId, Pool, PoolSource, Protocol, Scheduler, Service, Vip};
+use crate::model::internal::PoolIndex;
+use crate::model::{
+    Document, NodeId, Pool, PoolSource, Protocol, Scheduler, Service, SetName, Vip,
+};
 use crate::state::State;
 
 /// What a director reports only on request, because reading it takes time.

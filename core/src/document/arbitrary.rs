@@ -7,7 +7,6 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::model::internal::SetName;
 use super::model::{
     Attach, Auth, By, Check, CheckKind, Checksum, Coexist, ConsulAgent, ConsulSource, Discovery,
     DnsRecord, DnsSource, DnsZone, Document, Engine, EtcdSource, Exchange, Failback, FileSource,
@@ -15,8 +14,8 @@ use super::model::{
     KubernetesSource, Listen, Lookup, Mail, MailTls, Marking, Method, NacosSource, NewServers,
     NoQuorum, Notifications, OnFailure, Peers, Persistence, Pool, PoolSource, PortRange, Protocol,
     Publication, RealServer, RecordType, Registry, Routed, Scheduler, SchedulerFlag, Service,
-    Sorry, Statuses, Through, TlsFiles, Unserved, Vip, Vrrp, VrrpVersion, Webhook, WebhookFormat,
-    WebhookUrl,
+    SetName, Sorry, Statuses, Through, TlsFiles, Unserved, Vip, Vrrp, VrrpVersion, Webhook,
+    WebhookFormat, WebhookUrl,
 };
 
 /// Generates a valid document.

@@ -9,9 +9,9 @@ use std::net::IpAddr;
 use super::grammar::Kind;
 use super::grammar::scalars::Scalar;
 use super::grammar::{At, Faults, Findings, limits, string};
-use crate::model::internal::SetName;
 use crate::model::{
-    Document, Forwarding, NoQuorum, PoolSource, PortRange, Protocol, RealServer, Service, Vip,
+    Document, Forwarding, NoQuorum, PoolSource, PortRange, Protocol, RealServer, Service, SetName,
+    Vip,
 };
 
 /// Maximum number of failover sets, including the default set if it has a group.

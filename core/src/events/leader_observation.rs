@@ -1,8 +1,7 @@
 //! Observations that the leader appends to the log, for events that no other log entry implies.
 
 use super::{Event, Kind};
-use crate::model::NodeId;
-use crate::model::internal::SetName;
+use crate::model::{NodeId, SetName};
 use crate::version::Feature;
 
 /// A condition that the leader observes and the log does not otherwise record. Facts describe state, not changes, so

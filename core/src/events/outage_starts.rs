@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::internal::SetName;
+use crate::model::SetName;
 use crate::model::text;
 
 /// For each set that has VIP groups: since when this node has seen no holder.

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use super::controller::{Controller, Decision, Local};
 use super::view::{FleetView, NodeView};
-use crate::model::NodeId;
-use crate::model::internal::SetName;
+use crate::model::{NodeId, SetName};
 use crate::time::Mono;
 
 /// The failover controllers of one node, each with its last decision.

@@ -4,8 +4,7 @@ use std::fmt;
 
 use super::view::{FleetView, Hold, NodeView, TRACK_PENDING_REASON};
 use crate::director_ranking::{Criterion, Programs};
-use crate::model::internal::SetName;
-use crate::model::{Document, NodeId};
+use crate::model::{Document, NodeId, SetName};
 use crate::vrrp::no_quorum_fallback::Policy;
 
 /// The way in which a node is lost.

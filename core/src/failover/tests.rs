@@ -10,8 +10,7 @@ use std::time::Duration;
 use super::internal::{Controllers, SetReport};
 use super::*;
 use crate::director_ranking::{Fitness, Programs};
-use crate::model::NodeId;
-use crate::model::internal::SetName;
+use crate::model::{NodeId, SetName};
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::Policy;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::routed_pools::routed_groups;
 use super::{HealthView, HealthViewTracker, ProbeScheduler};
 use crate::health::{Health, LocalFailures, Unhealthy};
-use crate::model::internal::SetName;
+use crate::model::SetName;
 use crate::time::Mono;
 
 /// One director's health check results for its routed VIP groups, or for all groups if there are named failover sets.

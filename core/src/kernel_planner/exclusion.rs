@@ -10,8 +10,7 @@ use std::time::Duration;
 use super::director_settings::merge_adjacent_ranges;
 use super::directors_in_pools::has_several_directors;
 use super::document_index::DocumentIndex;
-use crate::model::internal::SetName;
-use crate::model::{Attach, Listen, NodeId, PortRange, Protocol, Through, Vip};
+use crate::model::{Attach, Listen, NodeId, PortRange, Protocol, SetName, Through, Vip};
 use crate::state::State;
 use crate::time::Mono;
 

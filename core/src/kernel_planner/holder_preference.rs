@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::internal::SetName;
-use crate::model::{Member, NodeId};
+use crate::model::{Member, NodeId, SetName};
 use crate::state::State;
 
 /// Returns the `preference` lists of the set's VIP groups, in group order.

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use crate::model::internal::SetName;
-use crate::model::{Document, Listen, NodeId, Service, Vip};
+use crate::model::{Document, Listen, NodeId, Service, SetName, Vip};
 use crate::plan::ServiceKey;
 use crate::state::State;
 

@@ -30,7 +30,6 @@ use crate::command::{
     Outcome, Override, Place, Readiness, SlowStartStep, SourceStatus, Verdict,
 };
 use crate::kernel_planner::internal::{Holdings, preferred_directors_in};
-use crate::model::internal::SetName;
 use crate::model::*;
 use crate::plan::*;
 use crate::state::State;

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use crate::events::{Event, Kind};
 use crate::kernel_planner::{ServiceView, explain};
-use crate::model::internal::SetName;
+use crate::model::SetName;
 use crate::model::text;
 use crate::service_health::{Facts, Holding, Level, Reason};
 use crate::state::State;

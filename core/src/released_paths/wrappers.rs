@@ -5,8 +5,7 @@ use std::sync::Arc;
 use crate::director_ranking::{Criterion, Damping};
 use crate::kernel_planner::internal::{Holdings, preferred_directors_in};
 use crate::kernel_planner::{Change, IncrementalPlanner, has_service_in};
-use crate::model::internal::SetName;
-use crate::model::{Member, NodeId};
+use crate::model::{Member, NodeId, SetName};
 use crate::state::State;
 use crate::time::Mono;
 

@@ -9,8 +9,7 @@ use std::sync::Arc;
 
 use super::{Facts, Holder, Holding, Reason};
 use crate::failover::{FleetView, Hold};
-use crate::model::internal::SetName;
-use crate::model::{NodeId, Vip};
+use crate::model::{NodeId, SetName, Vip};
 use crate::state::State;
 
 /// What a node knows at first hand about the VIP groups.

@@ -6,8 +6,7 @@ use std::time::Duration;
 use super::event_log::{AffectedPools, Events, NotificationProgress};
 use crate::command::{Drain, Place};
 use crate::events::{Event, Fact, Kind};
-use crate::model::internal::SetName;
-use crate::model::{Document, Member, NodeId, Pool, text};
+use crate::model::{Document, Member, NodeId, Pool, SetName, text};
 
 type Members = BTreeMap<NodeId, Member>;
 

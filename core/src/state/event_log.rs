@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use crate::command::{Command, ConfirmationUpdate};
 use crate::events::{Event, Kind, MonitoredComponent};
-use crate::model::NodeId;
-use crate::model::internal::SetName;
+use crate::model::{NodeId, SetName};
 use crate::version::Feature;
 
 /// Number of recent events that the event log keeps, of any kind.

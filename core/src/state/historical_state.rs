@@ -11,7 +11,7 @@ use super::{History, State};
 use crate::command::{Drain, Place};
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
-use crate::model::internal::SetName;
+use crate::model::SetName;
 
 /// The fleet's state at a past time.
 #[derive(Clone, Debug, PartialEq, Eq)]

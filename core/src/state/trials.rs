@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use super::State;
 use super::document_diff::DocumentDiff;
-use crate::model::Document;
-use crate::model::internal::SetName;
+use crate::model::{Document, SetName};
 use crate::version::Feature;
 
 impl State {

@@ -7,8 +7,7 @@ use super::input::{AddressClaim, GroupId};
 use super::set_move::MoveError;
 use super::tenure::Tenure;
 use crate::lease;
-use crate::model::NodeId;
-use crate::model::internal::SetName;
+use crate::model::{NodeId, SetName};
 use crate::vrrp::foreign_master_coexistence::State;
 use crate::vrrp::{Advert, Mismatch};
 

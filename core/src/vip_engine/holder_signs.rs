@@ -5,8 +5,7 @@ use std::time::Duration;
 use super::engine::Engine;
 use super::group::Group;
 use crate::lease::Message;
-use crate::model::NodeId;
-use crate::model::internal::SetName;
+use crate::model::{NodeId, SetName};
 use crate::time::Mono;
 
 /// For this long after a holder's heartbeats have expired, an advert may come from a standby that only probes.

@@ -18,8 +18,7 @@ use super::settings::SetSettings;
 use super::tenure::Tenure;
 use crate::failover::internal::SetConfig;
 use crate::lease::wire::fleet_hash;
-use crate::model::NodeId;
-use crate::model::internal::SetName;
+use crate::model::{NodeId, SetName};
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
 

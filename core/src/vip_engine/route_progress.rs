@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::group::Group;
-use crate::model::internal::SetName;
+use crate::model::SetName;
 
 /// Maximum time for which a claim's first announcement waits for the routes.
 pub(super) const MAX_ROUTE_DELAY: Duration = Duration::from_millis(100);

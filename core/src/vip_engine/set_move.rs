@@ -17,8 +17,7 @@ use super::engine::Engine;
 use super::group::Group;
 use super::heartbeat::{Beat, Heartbeat};
 use super::named_set::NamedSet;
-use crate::model::NodeId;
-use crate::model::internal::SetName;
+use crate::model::{NodeId, SetName};
 use crate::time::Mono;
 
 /// Time for the successor to apply the holder's revision and program its table, unless five promises are longer.

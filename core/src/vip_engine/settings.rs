@@ -8,8 +8,7 @@ use super::input::{Link, LocalAddresses};
 use super::peers::Peers;
 use super::route_progress::RouteProgress;
 use crate::failover::{Penalty, Posture};
-use crate::model::internal::SetName;
-use crate::model::{NodeId, Vip};
+use crate::model::{NodeId, SetName, Vip};
 use crate::packet::arp::Mac;
 use crate::vrrp::hand_back_requests::HandBacks;
 use crate::vrrp::no_quorum_fallback::{

@@ -8,7 +8,7 @@ use super::group::{Group, GroupState};
 use super::holder_signs::HolderSign;
 use super::input::Input;
 use crate::lease::{self, GrowthCause, Loss, Message, Phase, Profile, Span, Standing, Timing};
-use crate::model::internal::SetName;
+use crate::model::SetName;
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
 

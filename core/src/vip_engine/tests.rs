@@ -18,8 +18,7 @@ use std::time::Duration;
 
 use super::internal::*;
 use crate::lease::{self, LeaseConfig, Message, Profile, RaftView, Standing};
-use crate::model::internal::SetName;
-use crate::model::{Attach, Checksum, NodeId, Vip};
+use crate::model::{Attach, Checksum, NodeId, SetName, Vip};
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::Policy;
 use crate::vrrp::packet::Received;

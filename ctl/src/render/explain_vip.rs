@@ -1,7 +1,6 @@
 //! Output of `lvsctl explain` for a VIP group: each director's standing, and the effect of the holder's failure.
 
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Document, Failback};
+use lvsmesh_core::model::{Document, Failback, SetName};
 use lvsmesh_proto::internal::status::{DirectorState, RaftRole};
 use lvsmesh_proto::v1::{
     DirectorRoute, NodeStatus, Reason, SimulatedSet, StatusResponse, TrackedItem, VipStatus,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_proto::v1::{Cause, NodeStatus, StatusResponse, TrackedItem, VipStatus};
 
 use super::Align::Left;

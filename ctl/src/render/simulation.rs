@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_proto::v1::{RealServerStatus, SimulatedRoutes, Simulation};
 use serde::Serialize;
 

@@ -4,7 +4,7 @@ mod warning_list;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::service_health::Level;
 use lvsmesh_proto::v1::{
     DrainStatus, NodeStatus, OverrideStatus, RealServerStatus, ServiceStatus, SorryStatus,

@@ -1,6 +1,6 @@
 //! Formats a VIP group's holder, lease and pending failback, for `status` and `vip status`.
 
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_proto::internal::status::FailbackCondition;
 use lvsmesh_proto::v1::{FailbackStatus, VipStatus};
 

@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 
 use lvsmesh_core::command::{Apply, Candidate, Command};
 use lvsmesh_core::kernel_planner::plan_node;
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Document, Listen, NewServers, NodeId, PoolSource, Role};
+use lvsmesh_core::model::{Document, Listen, NewServers, NodeId, PoolSource, Role, SetName};
 use lvsmesh_core::plan::Table;
 use lvsmesh_core::state::State;
 

@@ -429,7 +429,7 @@ fn unnumbered_group_is_advertised_on_a_numbered_link() {
     let mut both = [bare[0].clone(), sample_vip_group()];
     assert_eq!(outline(export_groups(&both, "", &[])), moved);
 
-    both[1].failover_set = lvsmesh_core::model::internal::SetName::new("db");
+    both[1].failover_set = lvsmesh_core::model::SetName::new("db");
     assert!(outline(export_groups(&both, "", &[])).contains(&moved.replace("51", "52")));
     assert!(outline(export_groups(&bare, "", &["eth0", "eth2"])).starts_with("interface eth2"));
     assert!(export_groups(&bare, "", &[]).text.contains("unless eth2 has an address"));

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::membership::MAX_VOTING_DIRECTORS;
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Attach, Document, Pool, PoolSource};
+use lvsmesh_core::model::{Attach, Document, Pool, PoolSource, SetName};
 
 pub(super) fn document_remarks(document: &Document) -> Vec<String> {
     routed_groups_remark(document).into_iter().chain(unchecked_pools_remark(document)).collect()

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Fleet, Garp, Pool, RealServer, Service, VipRoute, VipRule, Vrrp};
+use lvsmesh_core::model::{
+    Fleet, Garp, Pool, RealServer, Service, SetName, VipRoute, VipRule, Vrrp,
+};
 
 /// The parsed input of one import, from which the document is built.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use lvsmesh_agent::raft::node::{NodeEffect, NodeInput};
 use lvsmesh_core::command::{Command, HealthChange};
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::membership::UnavailableMembers;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::{Journal, State};
 use lvsmesh_proto::convert;
 

@@ -15,8 +15,7 @@ use lvsmesh_core::failover::{
     Reports, Route, Step,
 };
 use lvsmesh_core::lease::{Input, Standing};
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Failback, NodeId};
+use lvsmesh_core::model::{Failback, NodeId, SetName};
 use lvsmesh_core::peer_paths::internal::PeerPaths;
 use lvsmesh_core::time::nanos;
 use lvsmesh_core::vip_engine::internal::{Group, GroupId, GroupState, Input as EngineInput};

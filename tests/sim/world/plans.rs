@@ -7,8 +7,7 @@ use lvsmesh_core::change_preview::{Impact, LiveDirectors, ProjectedState, client
 use lvsmesh_core::command::{Apply, Command};
 use lvsmesh_core::kernel_planner::internal::preferred_directors_in;
 use lvsmesh_core::lease::Profile;
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Document, Failback};
+use lvsmesh_core::model::{Document, Failback, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 

@@ -14,8 +14,7 @@ use lvsmesh_core::failback::{Machine, Observation, Verdict};
 use lvsmesh_core::failover::internal::{SetConfig, SetReport};
 use lvsmesh_core::failover::{FleetView, NodeView};
 use lvsmesh_core::kernel_planner::internal::preferred_directors_in;
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Failback, NodeId, Vip};
+use lvsmesh_core::model::{Failback, NodeId, SetName, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vip_engine::internal::{
     Group, GroupEffect, GroupId, Heartbeat, Input, MoveError, Tenure,

@@ -7,8 +7,7 @@ use futures_util::future::join_all;
 use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::events::{Fact, Leadership, NodeMonitor};
 use lvsmesh_core::failover::{FleetView, Hold};
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::model::{Member, NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::raw_now;
 

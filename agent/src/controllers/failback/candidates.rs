@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use lvsmesh_core::failback::Observation;
 use lvsmesh_core::failover::FleetView;
 use lvsmesh_core::kernel_planner::internal::preferred_directors_in;
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Failback, Member, NodeId};
+use lvsmesh_core::model::{Failback, Member, NodeId, SetName};
 use lvsmesh_core::state::State;
 
 use crate::controllers::vip_handover::Handover;

@@ -12,8 +12,7 @@ use lvsmesh_core::failback::{
     Sample, check_sync_counters, check_sync_ratio, digest, lacks_sync_counters,
 };
 use lvsmesh_core::kernel_planner::service_keys;
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Document, Member};
+use lvsmesh_core::model::{Document, Member, SetName};
 use lvsmesh_core::plan::SyncRole;
 use lvsmesh_kernel::ipvs::{Connection, Connections, Ipvs};
 use lvsmesh_kernel::{KernelError, chain};

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::failover::internal::{Inquiries, Inquiry, ItemRecord, SenderId};
-use lvsmesh_core::model::Document;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Document, SetName};
 use lvsmesh_core::time::Mono;
 use tokio::sync::watch;
 

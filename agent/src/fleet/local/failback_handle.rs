@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::v1::FailbackStatus;

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::model::Document;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Document, SetName};
 
 /// Minimum time for which a failure is reported to the leader, so that each failure produces an event.
 const MIN_REPORT_DURATION: Duration = Duration::from_secs(20);

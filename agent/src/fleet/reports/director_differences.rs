@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use lvsmesh_core::doctor::{Check, Finding};
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;
 

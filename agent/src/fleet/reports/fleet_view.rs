@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::failover::{FleetView, Hold, NodeView};
-use lvsmesh_core::model::NodeId;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;
 

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::kernel_planner::service_keys;
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Document, Member, NodeId, Vip};
+use lvsmesh_core::model::{Document, Member, NodeId, SetName, Vip};
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::state::State;
 use lvsmesh_core::{document, membership};

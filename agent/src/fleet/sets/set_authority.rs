@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::events::Event;
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Document, NodeId, tiers};
+use lvsmesh_core::model::{Document, NodeId, SetName, tiers};
 
 /// This director's duties. The default describes a fleet without named sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

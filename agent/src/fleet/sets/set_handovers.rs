@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::model::NodeId;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::v1::{AnnounceRequest, HandoverNotice};

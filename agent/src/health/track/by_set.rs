@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::model::Document;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Document, SetName};
 use lvsmesh_proto::internal::v1::ExcludingItem;
 
 use super::results::{Reading, TrackedResults};

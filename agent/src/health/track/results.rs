@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::director_ranking::{Programs, Score};
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 
 use crate::config::Track;
 

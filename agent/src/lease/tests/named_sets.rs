@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 
 use lvsmesh_core::failover::internal::SetConfig;
 use lvsmesh_core::lease::wire::fleet_hash;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::vip_engine::internal::{Heartbeat, MoveError};
 use tokio::sync::mpsc;
 

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use lvsmesh_core::lease::wire::MAX_LEN;
 use lvsmesh_core::lease::{Effect as LeaseEffect, Message, Span};
-use lvsmesh_core::model::NodeId;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::internal::{Effect, Group, GroupEffect, Input};
 

@@ -1,7 +1,7 @@
 //! Counts this node's tenures, and publishes each failover to or from it once.
 
 use lvsmesh_core::lease::Loss;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::vip_engine::internal::{Engine, Group, GroupEffect, GroupId};
 
 use super::state::LeaseThread;

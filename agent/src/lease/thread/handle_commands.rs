@@ -1,7 +1,7 @@
 //! Handles the commands that the rest of the agent sends to the lease thread.
 
 use lvsmesh_core::lease;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::vip_engine::internal::{Group, Input};
 
 use super::state::LeaseThread;

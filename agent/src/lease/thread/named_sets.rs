@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lvsmesh_core::model::NodeId;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::vip_engine::internal::{Heartbeat, Input, MoveError};
 use tokio::sync::watch;
 

@@ -8,8 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::lease::HeartbeatLoss;
 use lvsmesh_core::lease::{LeaseConfig, Timing};
-use lvsmesh_core::model::NodeId;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::time::{Mono, nanos};
 use lvsmesh_core::vip_engine::internal::{
     Engine, GroupEffect, GroupId, LocalAddresses, PreviousRun,

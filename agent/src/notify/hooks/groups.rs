@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::notify::hooks::{Action, GroupScripts, NotifyState, Observation, Trigger};
 use lvsmesh_kernel::clock::raw_now;
 use tokio::sync::watch;

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::kernel_planner::service_keys;
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Member, Vip};
+use lvsmesh_core::model::{Member, SetName, Vip};
 use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::state::State;

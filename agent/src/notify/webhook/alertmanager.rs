@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lvsmesh_core::events::{Event, Kind};
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::model::text;
 use serde_json::{Value, json};
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{TryPlan, holder_routes};
 use crate::change_preview::LiveDirectors;
 use crate::kernel_planner::internal::set_directors;
-use crate::model::internal::{PoolIndex, SetName};
-use crate::model::{NodeId, Vip};
+use crate::model::internal::PoolIndex;
+use crate::model::{NodeId, SetName, Vip};
 use crate::state::State;
 
 /// The part of a [`TryPlan`] that one director runs.

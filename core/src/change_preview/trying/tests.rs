@@ -4,10 +4,9 @@ use super::*;
 use crate::change_preview::tests::{apply, directors, document, fleet_with, ip, servers};
 use crate::change_preview::{Impact, ProjectedState, tried_client_effects};
 use crate::command::{Candidate, Command, HealthChange};
-use crate::model::internal::SetName;
 use crate::model::{
     By, Check, Header, Listen, NewServers as InitialHealth, NodeId, PoolSource, Protocol,
-    RealServer, Role, Service, Sorry, VipRoute,
+    RealServer, Role, Service, SetName, Sorry, VipRoute,
 };
 
 const LEADER: NodeId = NodeId(1);

@@ -9,9 +9,8 @@ use super::held_groups;
 use crate::document::grammar::{Fault, Faults};
 use crate::document::routed_vips::{pools_by_name, static_real_servers};
 use crate::document::warnings::truncate_warnings;
-use crate::model::Vip;
-use crate::model::internal::SetName;
 use crate::model::{Document, Member, NoQuorum};
+use crate::model::{SetName, Vip};
 
 /// Returns a fault if `document` combines named sets and connection sync, and lists the director `name` as a real
 /// server with direct routing or a tunnel.

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::held_groups;
 use crate::document::warnings::{summarize_names, truncate_warnings};
-use crate::model::internal::{PoolIndex, SetName};
-use crate::model::{Document, Failback, Forwarding, Listen, PoolSource, Service, Vip};
+use crate::model::internal::PoolIndex;
+use crate::model::{Document, Failback, Forwarding, Listen, PoolSource, Service, SetName, Vip};
 
 pub(in crate::document) fn warnings(document: &Document) -> Vec<String> {
     let sets = document.failover_sets();

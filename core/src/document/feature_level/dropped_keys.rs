@@ -84,7 +84,7 @@ fn check<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::internal::SetName;
+    use crate::model::SetName;
 
     #[test]
     fn rename_that_drops_a_hidden_key_is_refused_and_a_removal_warns() {

@@ -5,8 +5,7 @@ use std::net::IpAddr;
 
 use super::*;
 use crate::health::LocalFailures;
-use crate::model::NodeId;
-use crate::model::internal::SetName;
+use crate::model::{NodeId, SetName};
 
 fn grpc(last: u8) -> SocketAddr {
     SocketAddr::from(([192, 0, 2, last], 7400))

@@ -6,7 +6,7 @@ use super::*;
 use crate::kernel_planner::internal::{
     Holdings, blocked_vips, is_forwarded_to, missing_role_warnings, undeclared_address_faults,
 };
-use crate::model::internal::SetName;
+use crate::model::SetName;
 
 /// Builds a document whose pool has .9 and `lvs-1`, which is only a director.
 fn document_with_lvs_1(forwarding: Forwarding) -> Document {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::kernel_planner::internal::{Exclusion, blocked_vips};
-use crate::model::internal::SetName;
+use crate::model::SetName;
 use crate::time::Mono;
 
 fn responder_document() -> Document {

@@ -6,7 +6,7 @@ use super::*;
 use crate::kernel_planner::internal::{
     Holdings, node_needs_table, paused_sync_warning, plan_node_holding, vip_group_of,
 };
-use crate::model::internal::SetName;
+use crate::model::SetName;
 
 /// Builds a document with `web` (.100) in the default set and `db` (.110) in its own. `lvs-2` is a real server of both.
 fn two_sets(attach: Attach) -> Document {

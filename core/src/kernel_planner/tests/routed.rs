@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::command::{Announcement, Export, Route, RouteReport};
-use crate::model::internal::SetName;
+use crate::model::SetName;
 use crate::routed_vips::{by_seniority, has_other_ready_director};
 use crate::service_health::{Facts, Reason};
 

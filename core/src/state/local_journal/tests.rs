@@ -6,9 +6,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::command::{Apply, AuditRecord, Candidate, Drain, Override, Place, Verdict};
 use crate::events::Kind;
-use crate::model::internal::SetName;
 use crate::model::{
-    Check, CheckKind, Document, Mail, MailTls, NodeId, Pool, RealServer, Role, Vip,
+    Check, CheckKind, Document, Mail, MailTls, NodeId, Pool, RealServer, Role, SetName, Vip,
 };
 use crate::pki::join_tokens::JoinTokens;
 use crate::pki::operators::{Operator, OperatorRole};

@@ -1,8 +1,7 @@
 use super::*;
 use crate::command::Drain;
 use crate::events::{Fact, Kind};
-use crate::model::Sorry;
-use crate::model::internal::SetName;
+use crate::model::{SetName, Sorry};
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);

@@ -7,8 +7,7 @@ use super::*;
 use crate::failover::{FleetView, Loss, Outage};
 use crate::kernel_planner::election_rank;
 use crate::kernel_planner::internal::preferred_directors_in;
-use crate::model::Coexist;
-use crate::model::internal::SetName;
+use crate::model::{Coexist, SetName};
 use crate::vrrp::hand_back_requests::HandBack;
 
 const CLAIM: bool = true;

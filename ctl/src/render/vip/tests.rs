@@ -76,7 +76,7 @@ fn vip_status_lists_fences_of_each_group() {
 fn named_set_does_not_promise_the_guarantees_of_a_lease() {
     let (mut document, mut status) =
         (document_with_attach("responder"), status_with_holder("lvs-1"));
-    document.vips[0].failover_set = lvsmesh_core::model::internal::SetName::new("db");
+    document.vips[0].failover_set = lvsmesh_core::model::SetName::new("db");
     (status.vips[0].failover_set, status.vips[0].promise_ms) = ("db".into(), 0);
     let text =
         render_vip_status(&document, &status, &select_groups(&document, &status, None), true);

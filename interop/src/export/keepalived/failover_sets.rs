@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Document, Vip};
+use lvsmesh_core::model::{Document, SetName, Vip};
 
 use super::writer::{Writer, quote_if_needed};
 use crate::agent_config::Entry;

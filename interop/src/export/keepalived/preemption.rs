@@ -1,8 +1,7 @@
 //! Exports `fleet.failback`, and keeps tracking weights effective. In keepalived, a weight moves the VIPs only because
 //! a backup preempts.
 
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Document, Failback, Vip};
+use lvsmesh_core::model::{Document, Failback, SetName, Vip};
 
 use super::failover_sets::{is_tracked_by, preference};
 use super::writer::Writer;

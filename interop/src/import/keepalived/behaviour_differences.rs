@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{CheckKind, Document, Forwarding, NoQuorum, Peers, Vip};
+use lvsmesh_core::model::{CheckKind, Document, Forwarding, NoQuorum, Peers, SetName, Vip};
 
 use super::address_prefixes;
 use super::interpret::DirectorConfig;

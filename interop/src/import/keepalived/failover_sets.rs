@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{Forwarding, PoolSource};
+use lvsmesh_core::model::{Forwarding, PoolSource, SetName};
 
 use super::interpret::{DirectorConfig, VrrpInstance};
 use crate::import::intermediate_model::Entry;

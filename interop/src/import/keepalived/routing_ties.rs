@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 
 use ipnet::IpNet;
-use lvsmesh_core::model::internal::SetName;
-use lvsmesh_core::model::{VipRoute, VipRule};
+use lvsmesh_core::model::{SetName, VipRoute, VipRule};
 
 use super::interpret::{DirectorConfig, RoutingLine};
 use crate::import::statement_results::Outcomes;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::SetName;
 
 use super::interpret::{DirectorConfig, VrrpInstance};
 use crate::agent_config::{Entry, Section};

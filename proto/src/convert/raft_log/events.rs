@@ -1,8 +1,7 @@
 //! Conversions for events and the leader's observations.
 
 use lvsmesh_core::events::{Event, Fact, Kind, MonitoredComponent};
-use lvsmesh_core::model::NodeId;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::{Events, NotificationProgress, ReportedState};
 
 use super::error::DecodeError;

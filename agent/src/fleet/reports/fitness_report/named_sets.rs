@@ -6,8 +6,7 @@ use lvsmesh_core::director_ranking::{Fitness, Programs, Score};
 use lvsmesh_core::failover::internal::SetReport;
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::lease::wire::fleet_hash;
-use lvsmesh_core::model::Document;
-use lvsmesh_core::model::internal::SetName;
+use lvsmesh_core::model::{Document, SetName};
 use lvsmesh_proto::internal::v1::{self as wire, SelfResponse, SetFitness, SetState};
 
 use super::{truncate_reason, without_reasons};

@@ -7,8 +7,7 @@ use crate::command::{Apply, Candidate, Command};
 use crate::director_ranking::Programs;
 use crate::failover::internal::{SetConfig, SetReport};
 use crate::failover::{Controller, FleetView, Local, NodeView, TICK};
-use crate::model::internal::SetName;
-use crate::model::{Document, Role};
+use crate::model::{Document, Role, SetName};
 use crate::state::State;
 
 pub(super) fn node_id(node: usize) -> NodeId {

@@ -5,9 +5,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::document::limits;
-use lvsmesh_core::model::internal::SetName;
 use lvsmesh_core::model::{
-    Checksum, Coexist, Garp, Peers, Vip, VipRoute, VipRule, Vrrp, VrrpVersion,
+    Checksum, Coexist, Garp, Peers, SetName, Vip, VipRoute, VipRule, Vrrp, VrrpVersion,
 };
 
 use super::routing::{RoutingLine, RuleCounter};
