@@ -1,8 +1,23 @@
 //! Discovery sources for real servers.
 //!
-//! To add a source, add a variant to [`Discovery`]. Add a file for its keys in `core/src/document/discovery/`, a client
-//! in `agent/src/discovery/`, and a message in `proto/lvsmesh/v1/desired.proto`. Describe it in
-//! `docs/guides/discovery.md`.
+//! To add a source (search for `nacos` to see an example of each step):
+//!
+//! 1. Here: add a variant to [`Discovery`], and a struct for its settings.
+//! 2. `core/src/document/discovery.rs` and a new file in `discovery/` there: declare, read, write, validate and
+//!    describe its keys.
+//! 3. `core/src/document/feature_level/pool.rs`: give it a level. In `older_clients.rs` beside it, say whether it has
+//!    TLS files.
+//! 4. `core/src/change_preview/keys.rs`: classify what clients can notice when each key changes.
+//! 5. `ctl/src/command/debug/redact_text.rs`: classify each key as secret or public.
+//! 6. `proto/lvsmesh/v1/desired.proto` and `proto/src/convert/document/discovery.rs`: store and send it.
+//! 7. `agent/src/discovery.rs` and a new file in `discovery/` there: implement the client.
+//! 8. `agent/src/metrics/fleet_state.rs`: say whether it reports the health of its servers. If it can list a server as
+//!    being in maintenance, add it to `has_maintenance_mode` in `core/src/model/pool.rs`; the compiler does not ask.
+//! 9. Add examples to `core/src/document/arbitrary.rs`, `core/src/document/tests/every_key.rs` and
+//!    `tests/tidy/manual/keys.rs`. Update the message that lists the sources in `core/src/document/tests.rs` and
+//!    `proto/src/convert/document/tests.rs`. Test it against the real server in `tests/netns/integrations/discovery/`.
+//! 10. `docs/guides/discovery.md`: describe it, add its limits to `docs/reference/limits.md` and `tests/limits.md`, and
+//!     regenerate the reference (`CONTRIBUTING.md`).
 
 use std::net::SocketAddr;
 use std::time::Duration;

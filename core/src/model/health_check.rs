@@ -1,15 +1,25 @@
 //! Health check configuration.
 //!
-//! To add a kind of check:
+//! To add a kind of check (search for `Smtp` and its key `helo` to see an example of each step):
 //!
-//! 1. Here: add it to [`CheckKind`] and [`CheckKind::ALL`], and its settings to [`Check`]. It has a port and connects
-//!    by TCP, unless [`CheckKind::has_port`] and [`CheckKind::connects`] exclude it.
-//! 2. `core/src/document/health_check.rs`: read, write, validate and compare its keys. Search for `helo` to find each
-//!    place. Give it a level in `core/src/document/feature_level/pool.rs`.
+//! 1. Here: add it to [`CheckKind`], [`CheckKind::ALL`] and [`CheckKind::name`], and its settings to [`Check`]. It has
+//!    a port and connects by TCP, unless [`CheckKind::has_port`] and [`CheckKind::connects`] exclude it. Review the
+//!    other predicates too, and `core/src/health_probes/suspects.rs` if it uses UDP: the compiler reports neither.
+//! 2. `core/src/document/feature_level/pool.rs`: give it a level.
 //! 3. `proto/lvsmesh/v1/desired.proto` and `proto/src/convert/document/check.rs`: store and send it.
 //! 4. `agent/src/health/probe.rs` and a new file in `probe/`: implement the probe. It must fail on a garbage response.
-//! 5. `interop/src/export/keepalived/check.rs`: map it to the keepalived equivalent.
-//! 6. `docs/guides/health-checks.md`: describe it. `tests/run` then reports the tests that list kinds or keys.
+//! 5. `interop/src/export/keepalived/check.rs`: map it to the keepalived equivalent. If there is one, import it in
+//!    `interop/src/import/keepalived/interpret/check.rs`.
+//! 6. `docs/guides/health-checks.md`: describe it, and regenerate the reference (`CONTRIBUTING.md`).
+//! 7. `core/src/document/tests/check.rs`: update the messages that list kinds. Add cases to
+//!    `tests/netns/health/checks.rs`.
+//!
+//! If it has keys of its own:
+//!
+//! 1. `core/src/document/health_check.rs`: declare and validate them, and list them in `KIND_SPECIFIC_KEYS`.
+//! 2. `core/src/change_preview/keys.rs`: classify what clients can notice when each changes.
+//! 3. `ctl/src/command/debug/redact_text.rs`: classify each as secret or public.
+//! 4. `core/src/document/arbitrary.rs`: generate values for them.
 
 mod udp_payload;
 
