@@ -204,7 +204,7 @@ async fn key_unsupported_by_agent_is_rejected_before_sending() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn agent_that_cannot_try_a_change_causes_only_a_warning() {
-    let fleet = crate::habits::Fleet::start().await;
+    let fleet = crate::fleet::Fleet::start().await;
     let (_directory, path) = write_temp_file(DOCUMENT);
     let untried = || v1::PlanResponse { revision: 4, covers_all_keys: true, ..Default::default() };
     fleet.agent.script.respond(untried());

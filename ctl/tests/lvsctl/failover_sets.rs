@@ -3,7 +3,7 @@
 use lvsmesh_proto::v1;
 use tonic::Status;
 
-use crate::habits::{Fleet, pair_status};
+use crate::fleet::{Fleet, pair_status};
 use crate::{run_lvsctl, write_temp_file};
 
 const DOCUMENT: &str = "\

@@ -3,43 +3,8 @@
 use lvsmesh_proto::v1;
 use tonic::Status;
 
-use crate::agent::{Behaviour, MockAgent, serve};
-use crate::{DOCUMENT, RunOutput, run_lvsctl, write_temp_file};
-
-/// A mock agent with the director `lvs-1`.
-pub(super) struct Fleet {
-    pub(super) agent: MockAgent,
-    endpoint: String,
-}
-
-impl Fleet {
-    pub(super) async fn start() -> Self {
-        let agent = MockAgent { behaviour: Behaviour::AllFields, ..MockAgent::default() };
-        let endpoint = serve(agent.clone(), None).await.to_string();
-        Self { agent, endpoint }
-    }
-
-    pub(super) async fn with_document(document: &str) -> Self {
-        let (fleet, (_directory, path)) = (Self::start().await, write_temp_file(document));
-        let level = lvsmesh_core::version::LEVEL;
-        fleet.agent.script.respond(v1::VersionResponse { level, ..Default::default() });
-        fleet.succeed(&format!("apply -f {path}")).await;
-        fleet
-    }
-
-    pub(super) async fn run(&self, line: &str) -> RunOutput {
-        let connection = ["--insecure", "--endpoint", &self.endpoint];
-        let arguments: Vec<&str> = connection.into_iter().chain(line.split(' ')).collect();
-        run_lvsctl(&arguments).await
-    }
-
-    /// Asserts that the command exits with 0, and returns its standard output followed by its standard error.
-    pub(super) async fn succeed(&self, line: &str) -> String {
-        let output = self.run(line).await;
-        assert_eq!(output.code, 0, "{line}: {}", output.stderr);
-        format!("{}{}", output.stdout, output.stderr)
-    }
-}
+use crate::fleet::{Fleet, pair_status};
+use crate::{DOCUMENT, run_lvsctl, write_temp_file};
 
 #[tokio::test]
 async fn every_way_to_ask_for_help_lists_everyday_commands_first() {
@@ -166,28 +131,6 @@ async fn rollback_without_a_number_undoes_the_last_change_only() {
 
     history(&[(1, "")]);
     assert_eq!(fleet.run("rollback").await.code, 4);
-}
-
-/// Returns the status of a pair in which `lvs-2` holds the VIP group `www`, as an agent without director states does.
-pub(super) fn pair_status() -> v1::StatusResponse {
-    let director = |name: &str| v1::NodeStatus {
-        name: name.into(),
-        roles: vec!["director".into()],
-        raft: "voter".into(),
-        reachable: true,
-        stop_outage: Some(String::new()),
-        ..Default::default()
-    };
-    let vip = v1::VipStatus {
-        name: "www".into(),
-        addresses: vec!["192.0.2.100".into(), "2001:db8::1".into()],
-        holder: "lvs-2".into(),
-        authority: "lease".into(),
-        verdict: "serving".into(),
-        ..Default::default()
-    };
-    let nodes = vec![director("lvs-1"), director("lvs-2")];
-    v1::StatusResponse { quorum: true, vips: vec![vip], nodes, ..Default::default() }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,6 +6,7 @@ mod agent;
 mod changes;
 mod contexts;
 mod failover_sets;
+mod fleet;
 mod habits;
 mod import;
 mod long_lists;

@@ -4,7 +4,7 @@ use lvsmesh_proto::v1;
 use tonic::Status;
 
 use crate::agent::{Behaviour, start_agent};
-use crate::habits::Fleet;
+use crate::fleet::Fleet;
 use crate::{DOCUMENT, RunOutput, run_lvsctl, write_temp_file};
 
 fn unavailable(reason: &'static str) -> Status {
