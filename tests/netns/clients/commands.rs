@@ -92,6 +92,7 @@ const COMMAND_LINES: &str = "
     node can-stop rs-1
     ! node can-stop rs-9
     ! node remove nobody -y
+    ! node down nobody -y
     ~ vip status
     ! vip status mail
     ! vip take mail
@@ -131,6 +132,7 @@ const COMMAND_LINES: &str = "
     ! context list all
     ! context use nobody
     ! context remove nobody
+    ! snmp walk
     ~ completion bash
     ! completion csh
     version
@@ -147,10 +149,10 @@ const COMMAND_LINES: &str = "
     node remove rs-1 -y
 ";
 
-/// Commands that succeed only in other tests, because they need IPVS (lab `ipvs_views::`, `ipvs_explain::`,
+/// Commands that succeed only in other tests, because they need IPVS (`ipvs_views::`, `ipvs_explain::`,
 /// `ipvs_import::`), a fleet with its own CA (`certificates::`, `web_ui::`), another VRRP master (`migration::`), time
-/// (`holder::`), or a service (`lvsmesh-ctl`).
-const TESTED_ELSEWHERE: [&str; 30] = [
+/// (`holder::`), a pair (`node_down::`), snmpd (`snmp::`), or a service (`lvsmesh-ctl`).
+const TESTED_ELSEWHERE: [&str; 32] = [
     "ca rotate",
     "ca status",
     "context remove",
@@ -169,6 +171,7 @@ const TESTED_ELSEWHERE: [&str; 30] = [
     "ipvs timeouts",
     "ipvs zero",
     "login",
+    "node down",
     "open",
     "operator create",
     "operator list",
@@ -176,6 +179,7 @@ const TESTED_ELSEWHERE: [&str; 30] = [
     "service remove",
     "pool remove",
     "service set",
+    "snmp",
     "token create",
     "token list",
     "token revoke",
