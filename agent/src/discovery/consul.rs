@@ -348,6 +348,30 @@ mod tests {
     }
 
     #[test]
+    fn hidden_instances_are_removed_after_their_timeout() {
+        let source = ConsulSource {
+            service: "web".to_owned(),
+            url: "http://127.0.0.1:8500".to_owned(),
+            datacenter: None,
+            tags: Vec::new(),
+            token_file: None,
+            verify: true,
+            tls: Default::default(),
+        };
+        let mut consul = Consul::new(&source, &Secrets::below("/".as_ref()));
+        let count_kept = |consul: &mut Consul, listed: u8, is_filtered: bool| {
+            let servers = (1..=listed).map(|host| RealServer::new([10, 0, 0, host].into(), 80, 1));
+            let instances = Instances::healthy(servers);
+            let listing = Listing { instances, is_filtered, ..Listing::default() };
+            consul.keep_hidden_instances(listing).real_servers.len()
+        };
+        assert_eq!(count_kept(&mut consul, 3, false), 3);
+        assert_eq!(count_kept(&mut consul, 2, true), 3);
+        consul.filtered_since = consul.filtered_since.map(|it| it - HIDDEN_INSTANCES_TIMEOUT);
+        assert_eq!(count_kept(&mut consul, 2, true), 2);
+    }
+
+    #[test]
     fn only_the_first_invalid_instances_are_named() {
         let instance = serde_json::json!({ "Node": { "Address": "web" }, "Service": { "ID": "a", "Port": 80 } });
         let instances: Vec<Instance> = serde_json::from_value(vec![instance; 250].into()).unwrap();

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use lvsmesh_core::events::Event;
-use lvsmesh_core::events::Kind;
+use lvsmesh_core::events::{Event, Kind};
 use lvsmesh_core::notify::mail_text::{MailText, compose_mail};
 use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::State;
@@ -61,7 +60,7 @@ impl Message {
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::command::{Command, HealthChange};
-    use lvsmesh_core::events::{Fact, Kind};
+    use lvsmesh_core::events::Fact;
     use lvsmesh_core::model::{Check, CheckKind, NodeId};
 
     use super::*;
@@ -92,5 +91,25 @@ mod tests {
         .unwrap();
         assert_eq!(message.events[0].kind, Kind::NodeLost);
         assert!(message.mail_text.text.contains("200 earlier events are no longer kept"));
+    }
+
+    #[test]
+    fn move_of_a_group_on_trial_makes_no_message() {
+        let mut document = reference_document();
+        document.vips[0].trial = true;
+        let group = document.vips[0].name.clone();
+        let mut fleet = TestFleet::new();
+        fleet.apply_command(Command::Finalize { level: 10 });
+        fleet.apply_document(document);
+        let done = fleet.state.events().reported_state().last;
+        let served = Fact::TrialServed { group, by: "lvs-1".to_owned() };
+        fleet.apply_command(Command::Seen(vec![served]));
+
+        let kinds = Vec::from_iter(fleet.state.events().after(done).map(|event| event.kind));
+        assert_eq!(kinds, [Kind::TrialVipMoved]);
+        let (facts, skipped) = (Facts::default(), BTreeSet::new());
+        assert!(
+            Message::from_event_range(&fleet.state, &facts, done, done + 1, &skipped).is_none()
+        );
     }
 }
