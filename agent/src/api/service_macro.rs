@@ -16,7 +16,6 @@ macro_rules! implement_service {
             $(async fn $name:ident(&$this:ident, $request:tt: $input:ty $(,)?) -> $output:ty $body:block)*
         }
     ) => {
-        #[expect(clippy::unused_async, reason = "the service's trait needs a future from every method")]
         impl $service {
             $(async fn $name(&$this, $request: $input) -> $output $body)*
         }
