@@ -18,6 +18,7 @@ fn listed_libraries() -> BTreeSet<(&'static str, &'static str)> {
 fn every_linked_library_has_its_licence_notice() {
     let output = Command::new(env!("CARGO"))
         .args("tree --frozen -p lvsmesh-agent -p lvsmesh-ctl -e normal --prefix none".split(' '))
+        .env("CARGO_TERM_COLOR", "never")
         .current_dir(super::workspace_root())
         .output()
         .expect("cargo starts");
