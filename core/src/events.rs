@@ -6,6 +6,7 @@
 mod integration_failures;
 mod leader_observation;
 mod node_monitor;
+mod operator_messages;
 mod outage_starts;
 
 use std::fmt;
@@ -13,6 +14,8 @@ use std::fmt;
 pub use integration_failures::FailureTracker;
 pub use leader_observation::{Fact, MonitoredComponent};
 pub use node_monitor::{ClusterSample, Leadership, NodeMonitor};
+#[doc(hidden)]
+pub use operator_messages::{ROLLBACK_REQUESTED, redact_operator_message};
 #[doc(hidden)]
 pub use outage_starts::OutageStarts;
 

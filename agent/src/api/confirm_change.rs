@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, ConfirmationUpdate, Outcome, Rejection};
+use lvsmesh_core::events::ROLLBACK_REQUESTED;
 use lvsmesh_core::model::text;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
@@ -150,8 +151,10 @@ async fn propose_rollback(
 ) -> Result<Option<Outcome>, CallError> {
     let author = context.author.clone();
     let why = match request.message.as_str() {
-        "" => format!("{author} requested it"),
-        message => format!("{author} requested it: {}", message.replace(char::is_control, " ")),
+        "" => format!("{author}{ROLLBACK_REQUESTED}"),
+        message => {
+            format!("{author}{ROLLBACK_REQUESTED}: {}", message.replace(char::is_control, " "))
+        }
     };
     let fate = ConfirmationUpdate::TakenBack { author, why, unix_ms: unix_ms() };
     let command = Command::Trial { revision: request.revision, fate };

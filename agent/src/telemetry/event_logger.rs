@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use lvsmesh_core::events::{Event, Kind};
+use lvsmesh_core::events::{Event, Kind, redact_operator_message};
 use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::{MAX_EVENTS, State};
 use opentelemetry::trace::{SpanContext, TraceContextExt as _};
@@ -77,7 +77,7 @@ impl EventLogger {
         let kinds: BTreeSet<&str> = events().map(|event| event.kind.name()).collect();
         let span = Span::current();
         span.set_attribute("event.kinds", Vec::from_iter(kinds).join(","));
-        span.set_attribute("event.text", first.to_string());
+        span.set_attribute("event.text", public_text(first));
         for event in events() {
             if event.kind == Kind::VipsMoved {
                 let context = span.context().span().span_context().clone();
@@ -119,6 +119,7 @@ fn log(state: &State, event: &Event, number: Option<u64>) {
         true => format_vips(state.document().groups_in(&SetName::new(&event.failover_set))),
         false => String::new(),
     };
+    let text = public_text(event);
     // The level of a `tracing` event must be a constant.
     macro_rules! log_at {
         ($level:expr) => {
@@ -133,7 +134,7 @@ fn log(state: &State, event: &Event, number: Option<u64>) {
                 service = non_empty(&event.service),
                 set = non_empty(&event.failover_set),
                 vips = non_empty(&vips),
-                "{event}"
+                "{text}"
             )
         };
     }
@@ -142,6 +143,10 @@ fn log(state: &State, event: &Event, number: Option<u64>) {
     } else {
         log_at!(Level::INFO);
     }
+}
+
+fn public_text(event: &Event) -> String {
+    redact_operator_message(event.kind, &event.to_string())
 }
 
 fn non_empty(text: &str) -> Option<&str> {

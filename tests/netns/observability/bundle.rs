@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 use std::time::Duration;
 
-use lvsmesh_tests::document::{Document, LVS_1, RS_1};
+use lvsmesh_tests::document::{Document, LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::{Fleet, eventually};
 use nix::sys::signal::Signal;
 
@@ -48,6 +48,16 @@ fn debug_bundle_contains_no_secrets() {
         let reason = format!("because pl4nt-{revision}");
         let _applied = fleet.ctl.apply(&text, &["--yes", "-m", &reason]).expect_success();
     }
+    let pending = document_with_secrets(3).to_yaml();
+    let pending = pending.replace("SECRETS", &secrets.display().to_string());
+    let _pending =
+        fleet.ctl.apply(&pending, &["--yes", "--confirm-within", "10m"]).expect_success();
+    for arguments in [
+        &["rollback", "--pending", "3", "-m", "pl4nt"][..],
+        &["drain", "--director", LVS_2.0, "-m", "pl4nt"],
+    ] {
+        let _done = fleet.ctl.run(arguments).expect_success();
+    }
     let drain = ["drain", RS_1.0, "-m", "they \"pay\" for pl4nt"];
     let _drained = fleet.ctl.run(&drain).expect_success();
     let override_args = ["override", RS_1.0, "--down", "-m", "pl4nt\nand more pl4nt"];
@@ -87,6 +97,8 @@ fn debug_bundle_contains_no_secrets() {
         "/document.yaml:",
         "/history.txt:revision 2",
         "/events.txt:",
+        "director lvs-2 is drained by operator/ops: ***",
+        "requested it: ***",
         "/kernels.txt:",
         "/nodes/lvs-1/metrics.txt:lvsmesh_",
         "/nodes/lvs-2/log.txt:",

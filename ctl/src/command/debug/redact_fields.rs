@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::document::{Change, Effect};
+use lvsmesh_core::events::{Kind, redact_operator_message};
 use lvsmesh_proto::v1::{Event, HistoryResponse, StatusResponse};
 
 use super::redact_text::REDACTED;
@@ -51,12 +52,11 @@ pub(super) fn redact_history(history: &mut HistoryResponse) {
 }
 
 pub(super) fn redact_event(event: &mut Event) {
-    if !event.message.is_empty() {
-        event.text =
-            format!("real server {} is drained by {}: {REDACTED}", event.real_server, event.author);
-        redact_if_set(&mut event.reason);
-        redact_if_set(&mut event.message);
+    if let Some(kind) = Kind::named(&event.kind) {
+        event.text = redact_operator_message(kind, &event.text);
+        event.reason = redact_operator_message(kind, &event.reason);
     }
+    redact_if_set(&mut event.message);
 }
 
 /// Truncates a change description at its first key in `SENSITIVE_KEYS`. Later keys are cut too, because a secret value
