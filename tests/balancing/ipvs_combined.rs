@@ -356,7 +356,7 @@ fn wait_ready_fails_when_a_changed_health_check_fails() {
         .replace("retries: 0", "retries: 2, delay_before_retry: 3s");
     let output =
         service.ctl.apply(&closed_port_document, &["--confirm-within", "5m", "--wait", "ready"]);
-    assert!(output.code != 0 && output.err.contains("was superseded"), "{output:?}");
+    assert!(output.code == 5 && output.err.contains("was rolled back: "), "{output:?}");
 }
 
 #[test]
