@@ -17,7 +17,8 @@ fn redact_if_set(text: &mut String) {
     }
 }
 
-/// Redacts drain and override messages, also where they are the suffix of a real server's `reason`.
+/// Redacts drain and override messages, also where they are the suffix of a real server's `reason` or of a
+/// line of the summary.
 pub(super) fn redact_status(status: &mut StatusResponse) {
     let drains = status.drains.iter_mut().map(|it| &mut it.message);
     let mut messages = BTreeSet::new();
@@ -26,6 +27,13 @@ pub(super) fn redact_status(status: &mut StatusResponse) {
         .filter(|it| !it.is_empty())
     {
         messages.insert(format!(": {}", std::mem::replace(message, REDACTED.to_owned())));
+    }
+    if let Some(summary) = &mut status.summary {
+        let causes = summary.causes.iter_mut();
+        let lines = causes.flat_map(|it| it.consequences.iter_mut().chain([&mut it.what]));
+        for line in lines.chain([&mut summary.headline]) {
+            *line = redact_operator_message(Kind::DirectorDrained, line);
+        }
     }
     for service in &mut status.services {
         let sorry = service.sorry.iter_mut().flat_map(|sorry| &mut sorry.real_servers);
