@@ -53,7 +53,7 @@ fn text_of(browser: &Browser, selector: &str) -> String {
         "return [...document.querySelectorAll({selector:?})]
             .filter((it) => it.checkVisibility()).map((it) => it.innerText).join('\\n')"
     );
-    browser.run_script(&script).as_str().unwrap().to_owned()
+    browser.run_script(&script).as_str().expect("the script returns text").to_owned()
 }
 
 /// Waits until the elements have all of `parts`, or without any, until they are gone.
