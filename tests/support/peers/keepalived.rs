@@ -133,9 +133,9 @@ impl Keepalived {
             let _absent = std::fs::remove_file(directory.join(file));
         }
         let mut command = Command::new("keepalived");
-        command
-            .args(["--dont-fork", "--log-console", "--log-detail", "--vrrp", "--use-file"])
-            .arg(file);
+        // `--log-detail` would handicap keepalived in benchmarks. It logs each gratuitous ARP, and without a syslog
+        // daemon each line also goes to the console, which takes milliseconds.
+        command.args(["--dont-fork", "--log-console", "--vrrp", "--use-file"]).arg(file);
         command
             .arg("--pid")
             .arg(directory.join("keepalived.pid"))
