@@ -18,6 +18,12 @@ vips:
     vrrp: { vrid: 52 }
   - { name: watched, addresses: [192.168.3.201], interface: eth0, trial: true, vrrp: { vrid: 53 } }
   - { name: gateway, addresses: ["fe80::1"], interface: eth0, attach: address, vrrp: { vrid: 54, version: 3 } }
+  - name: router
+    addresses: [10.9.0.1/24]
+    interface: eth0
+    attach: address
+    keep_prefix: true
+    vrrp: { vrid: 55 }
 pools:
   - name: web
     check: { kind: tcp }

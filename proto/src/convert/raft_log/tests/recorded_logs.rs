@@ -1,0 +1,71 @@
+//! Replays logs that 0.9.0 wrote at each cluster version, and compares the state after every entry with that release's.
+//!
+//! `tests/upgrade/logs/N` is a [`RecordedLog`] of cluster version N. It reaches every replay rule that can apply at
+//! that version, and ends by raising the fleet to version 10.
+
+use super::*;
+
+/// Version 3 has no `Finalize` entry. The logs with a suffix have one of the entries that raise a fleet to it.
+const LOGS: [&str; 12] =
+    ["2", "2-delta", "2-audit", "2-facts", "3", "4", "5", "6", "7", "8", "9", "10"];
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct RecordedLog {
+    /// The state before the first entry.
+    #[prost(bytes, tag = "1")]
+    pub(super) snapshot: Vec<u8>,
+    #[prost(message, repeated, tag = "2")]
+    pub(super) entries: Vec<RecordedEntry>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct RecordedEntry {
+    #[prost(bytes, tag = "1")]
+    pub(super) data: Vec<u8>,
+    /// The result of [`hash_state`] after the entry.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub(super) hashes: Vec<u64>,
+    /// The result of [`last_changes`] after the entry.
+    #[prost(string, tag = "3")]
+    pub(super) changes: String,
+}
+
+pub(super) fn log_path(name: &str) -> String {
+    format!("{}/../tests/upgrade/logs/{name}", env!("CARGO_MANIFEST_DIR"))
+}
+
+/// Returns the history's text for the current revision, which the hashes do not cover.
+pub(super) fn last_changes(state: &State) -> String {
+    state.history().summaries().next_back().map(|it| it.changes.join("\n")).unwrap_or_default()
+}
+
+/// Replays each log. `between_entries` gives the state to which the next entry is applied.
+fn assert_logs_replay_as_recorded(between_entries: fn(State) -> State) {
+    for name in LOGS {
+        let log = RecordedLog::decode(&*std::fs::read(log_path(name)).unwrap()).unwrap();
+        let mut state = decode_snapshot(&log.snapshot).unwrap();
+        assert!(name.starts_with(&state.cluster_version().to_string()), "{name}");
+        assert!(log.entries.len() > 5, "log {name} is not whole");
+        for recorded in log.entries {
+            let (index, entry) = (state.applied() + 1, decode_entry(&recorded.data).unwrap());
+            let description = format!("log {name}, entry {index}: {:?}", entry.command);
+            state.apply_at(index, entry.unix_ms, entry.command);
+            for ((part, hash), expected) in hash_state(&state).into_iter().zip(recorded.hashes) {
+                assert_eq!(hash, expected, "{part} differs after {description}");
+            }
+            assert_eq!(last_changes(&state), recorded.changes, "{description}");
+            state = between_entries(state);
+        }
+        assert_eq!(state.cluster_version(), 10);
+    }
+}
+
+#[test]
+fn logs_of_every_cluster_version_replay_as_in_the_release_that_wrote_them() {
+    assert_logs_replay_as_recorded(|state| state);
+}
+
+#[test]
+fn replicas_agree_at_whichever_index_they_took_a_snapshot() {
+    assert_logs_replay_as_recorded(|state| decode_snapshot(&encode_snapshot(&state)).unwrap());
+}
