@@ -62,9 +62,6 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
 ];
 
 fn main() -> std::io::Result<()> {
-    // Only for the released constants in `version`.
-    let commit = option_env!("LVSMESH_COMMIT").filter(|commit| !commit.is_empty());
-    println!("cargo::rustc-env=LVSMESH_COMMIT={}", commit.unwrap_or("unknown"));
     println!("cargo::rerun-if-changed=lvsmesh");
     let files = [
         "lvsmesh/v1/desired.proto",

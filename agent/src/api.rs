@@ -74,8 +74,6 @@ use crate::transport::incoming_connections;
 use crate::transport::peer_routes::check_spare_call;
 use crate::transport::unix_socket::LocalSocket;
 
-pub use crate::released_paths::aliases::api::*;
-
 /// Maximum size of a `Peer` request, in bytes. A Raft message may carry a snapshot with 200 revisions.
 const MAX_PEER_REQUEST_LEN: usize = MAX_BATCH_BYTES + (1 << 20);
 /// Maximum size of a `Control` request, in bytes. A document with 10,000 real servers takes about 1 MiB.

@@ -16,12 +16,8 @@ mod unit_socket;
 mod web_ui;
 mod wiring;
 
-/// Items that the program `lvs-agent` needs. They may change in any release.
-pub mod internal {
-    pub use super::first_start::{StartError, start_agent};
-    pub use super::reload::keys_needing_restart;
-}
-
+pub use first_start::{StartError, start_agent};
+pub use reload::keys_needing_restart;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use crate::config;
-use crate::setup::internal::SharedOptions;
+use crate::setup::SharedOptions;
 use crate::setup::machine_config::MachineOptions;
 
 /// The lvsmesh agent, which runs on every director and real server.

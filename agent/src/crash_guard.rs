@@ -312,5 +312,3 @@ fn enlarge_pipe(pipe: &ChildStdin) {
 pub fn wait_for_previous_guard(run_dir: &Path, timeout: Duration) -> io::Result<()> {
     liveness_lock::acquire_guard_lock(run_dir, timeout).map(drop)
 }
-
-pub use crate::released_paths::aliases::crash_guard::*;

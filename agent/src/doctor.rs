@@ -16,8 +16,6 @@ mod routes;
 pub(crate) mod state_consistency;
 mod sysctl_files;
 
-pub use crate::released_paths::aliases::doctor::*;
-
 pub use agent_self_check::Doctor;
 
 use std::collections::{BTreeMap, BTreeSet};

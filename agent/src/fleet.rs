@@ -16,5 +16,3 @@ pub mod local;
 pub mod membership;
 pub mod reports;
 pub(crate) mod sets;
-
-pub use crate::released_paths::aliases::fleet::*;

@@ -201,5 +201,3 @@ async fn propose_results<P: Proposer>(
     }
     Ok(())
 }
-
-pub use crate::released_paths::aliases::health::*;

@@ -59,5 +59,3 @@ pub use thread::spawn;
 pub(crate) use vip_group::DisplayMac;
 
 pub(crate) use crate::telemetry::vip_list::{format_addresses, format_vips};
-
-pub use crate::released_paths::aliases::lease::*;

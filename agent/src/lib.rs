@@ -47,11 +47,6 @@
 //! | [`telemetry`] | logs and traces |
 //! | [`config`] | `agent.toml` |
 //! | `blocking` | runs parsers and file reads off the runtime's workers |
-//!
-//! # Stability
-//!
-//! This crate is internal to lvsmesh; the supported API is gRPC (`docs/reference/grpc.md`). Released paths, signatures,
-//! fields and variants stay, but structs and enums may gain members. New items in an `internal` module may change.
 
 pub mod api;
 pub mod app;
@@ -75,8 +70,6 @@ pub mod notify;
 pub mod pki;
 pub mod raft;
 pub mod reconcile;
-#[doc(hidden)]
-mod released_paths;
 mod routed_vips;
 pub mod scripts;
 pub mod service_registration;
@@ -86,5 +79,3 @@ pub mod telemetry;
 pub mod tls;
 pub mod transport;
 pub mod ui;
-
-pub use crate::released_paths::aliases::root::*;

@@ -11,11 +11,7 @@ mod sample;
 pub mod scrape_targets;
 mod traffic;
 
-/// For tests. It may change between releases.
-pub mod internal {
-    pub use super::fleet_status::{cause_samples, director_samples, state_samples};
-}
-
+pub use fleet_status::{cause_samples, director_samples, state_samples};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -48,8 +44,6 @@ use fleet_state::{
 pub use sample::Sample;
 use sample::{bool_sample, count_sample, labelled_sample, value_sample};
 pub use traffic::Traffic;
-
-pub use crate::released_paths::aliases::metrics::*;
 
 /// Handles from which the metrics are read.
 #[derive(Clone, Debug)]
@@ -239,11 +233,11 @@ const METRICS: &[Measure] = &[
     gauge("vip.reason", "1 for the reason why the VIP group is not fully healthy; absent otherwise",
         |s| samples_if_holder_or_leader(s, fleet_state::vip_reason_samples)),
     gauge("status.state", "1 for the state in the first line of `lvsctl status`; only on the leader, or else on holders",
-        |s| s.status.samples(fleet_status::state_samples)),
+        |s| s.status.samples(state_samples)),
     gauge("status.director", "1 for each director's state in that status",
-        |s| s.status.samples(fleet_status::director_samples)),
+        |s| s.status.samples(director_samples)),
     gauge("status.causes", "Causes in that status, by weight and affected nodes",
-        |s| s.status.samples(fleet_status::cause_samples)),
+        |s| s.status.samples(cause_samples)),
     gauge("status.faults", "Causes in that status, apart from notes, drains and trials",
         |s| s.status.samples(fleet_status::fault_samples)),
     gauge("track.failing", "1 while that tracked item fails on this director, with or without a weight", tracked_item_samples),

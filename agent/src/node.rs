@@ -9,5 +9,3 @@ pub mod private_file;
 pub(crate) mod removal_record;
 pub mod sandbox_paths;
 pub(crate) mod spare_records;
-
-pub use crate::released_paths::aliases::node::*;

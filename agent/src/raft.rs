@@ -71,5 +71,3 @@ pub fn spawn(
         outbound,
     )
 }
-
-pub use crate::released_paths::aliases::raft::*;

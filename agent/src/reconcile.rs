@@ -31,7 +31,7 @@ pub use iteration::ReorderRequest;
 use iteration::RoundRunner;
 use iteration::found_services::DELETION_POLL_INTERVAL;
 pub(crate) use iteration::interface_fault;
-use lvsmesh_core::doctor::internal::former_member_hint;
+use lvsmesh_core::doctor::former_member_hint;
 use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
@@ -333,5 +333,3 @@ fn lease_warnings(lease: &LeaseHandle, state: &State) -> Vec<String> {
     });
     status.faults.iter().cloned().chain(foreign).collect()
 }
-
-pub use crate::released_paths::aliases::reconcile::*;

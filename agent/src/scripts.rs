@@ -15,5 +15,3 @@ pub(crate) use client::ScriptError;
 pub use program::Ended;
 pub use protocol::Request;
 pub use runner::{RunnerError, config_errors, serve};
-
-pub use crate::released_paths::aliases::scripts::*;

@@ -15,13 +15,7 @@ pub mod machine_config;
 mod own_address;
 pub mod recover;
 pub(crate) mod rejoin;
-#[doc(hidden)]
 pub mod tracked_processes;
 
-/// Items that the program `lvs-agent` needs. They may change in any release.
-pub mod internal {
-    pub use super::config_edits::{ConfigEdit, SharedOptions};
-    pub use super::instructions::instructions_after_init;
-}
-
-pub use crate::released_paths::aliases::setup::*;
+pub use config_edits::{ConfigEdit, SharedOptions};
+pub use instructions::instructions_after_init;

@@ -33,10 +33,10 @@ use lvsmesh_core::command::{Drain, Override, Place, Verdict};
 use lvsmesh_core::document::advice_on_voters;
 use lvsmesh_core::failover::Loss;
 use lvsmesh_core::kernel_planner::{self, ServiceView};
-use lvsmesh_core::model::internal::PoolIndex;
+use lvsmesh_core::model::PoolIndex;
 use lvsmesh_core::model::{Document, Member, NoQuorum, NodeId};
 use lvsmesh_core::peer_identity::SECOND_INIT;
-use lvsmesh_core::released_text::internal::PeerError;
+use lvsmesh_core::released_text::PeerError;
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
@@ -509,8 +509,6 @@ fn hash_table_warnings(state: &State, responses: &NodeResponses) -> Vec<String> 
         })
         .collect()
 }
-
-pub use crate::released_paths::aliases::status::*;
 
 #[cfg(test)]
 mod tests;

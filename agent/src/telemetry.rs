@@ -326,8 +326,6 @@ where
     }
 }
 
-pub use crate::released_paths::aliases::telemetry::*;
-
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};

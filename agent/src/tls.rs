@@ -6,5 +6,3 @@ pub mod expiry;
 pub mod fingerprint;
 pub(crate) mod member_verifier;
 pub mod peer_identity;
-
-pub use crate::released_paths::aliases::tls::*;

@@ -19,13 +19,9 @@ pub(crate) mod login_link;
 pub mod sessions;
 mod view_model;
 
-/// For tests. It may change between releases.
-pub mod internal {
-    pub use super::view_model::fleet_json;
-}
-
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
+pub use view_model::fleet_json;
 
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
@@ -194,7 +190,7 @@ async fn get_past_status(
     };
     let status = status::past_status(&state, &past, &ui_state.ui.fleet.identity.name);
     let revision = past.state.history().summaries().next_back();
-    Json(view_model::fleet_json(&status, revision, at)).into_response()
+    Json(fleet_json(&status, revision, at)).into_response()
 }
 
 /// Serves the favicon, a disc whose colour shows the fleet's health.
@@ -211,8 +207,6 @@ async fn get_icon(Path(name): Path<String>) -> Response {
     );
     ([(CONTENT_TYPE, "image/svg+xml")], disc).into_response()
 }
-
-pub use crate::released_paths::aliases::ui::*;
 
 #[cfg(test)]
 mod tests {

@@ -11,12 +11,7 @@ mod environment;
 mod exporter;
 pub(crate) mod tls;
 
-#[doc(hidden)]
 pub use backlog::{Problem, ProblemKind, dropped_items};
 pub use endpoint::{Endpoint, InvalidEnvVar, Signal};
-#[doc(hidden)]
 pub use environment::Environment;
-#[doc(hidden)]
 pub use exporter::Exports;
-
-pub use crate::released_paths::aliases::otlp::*;

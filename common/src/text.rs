@@ -6,7 +6,6 @@
 //! Other encodings are decoded lossily, because their non-ASCII bytes are usually only in comments. Callers check each
 //! value that they use with [`Text::invalid_utf8_line`].
 
-#[doc(hidden)]
 pub mod target_list;
 mod value_reader;
 mod yaml;
@@ -219,8 +218,6 @@ fn replace_no_break_spaces(text: &str) -> String {
 fn count_newlines(bytes: &[u8]) -> usize {
     bytes.iter().filter(|&&byte| byte == b'\n').count()
 }
-
-pub use crate::released_paths::aliases::text::*;
 
 #[cfg(test)]
 mod tests;

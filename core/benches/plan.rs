@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
 use lvsmesh_core::document::changes;
-use lvsmesh_core::kernel_planner::internal::Holdings;
+use lvsmesh_core::kernel_planner::Holdings;
 use lvsmesh_core::kernel_planner::{IncrementalPlanner, explain, plan_node};
 use lvsmesh_core::model::{
     Attach, Document, Fleet, NodeId, Pool, PoolSource, RealServer, Role, Service, Vip,

@@ -145,7 +145,5 @@ fn group_down_reason(facts: &Facts, group: &str) -> Option<Reason> {
     facts.of_group(group).filter(|reason| reason.level() == Level::Down)
 }
 
-pub use crate::released_paths::aliases::auto_rollback::*;
-
 #[cfg(test)]
 mod tests;

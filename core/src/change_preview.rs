@@ -19,22 +19,18 @@ mod tests;
 mod trying;
 mod usage;
 
+pub use simulation::{SimulatedSet, simulate_failures};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-#[doc(hidden)]
 pub use client_effects::{
     ClientEffect, Impact, LiveDirectors, client_effects, tried_client_effects,
 };
-#[doc(hidden)]
 pub use keys::key_impact;
 pub use simulation::{Simulation, simulate};
-#[doc(hidden)]
 pub use standbys::{lost_standby_warnings, no_standby_notes};
 pub(crate) use successions::{Succession, successions};
-#[doc(hidden)]
 pub use trying::{Assignment, Findings, ServerProbes, Syn, TryPlan, TryResults};
-#[doc(hidden)]
 pub use usage::{NeededDetails, OpenConnections, Usage};
 
 use crate::command::{Command, Outcome, Readiness, Rejection};
@@ -44,11 +40,6 @@ use crate::plan::{
     Action, Counters, NodePlan, Observed, Op, Owned, Plan, ServiceKey, Table, TableAction, diff,
 };
 use crate::state::State;
-
-/// Items that other lvsmesh crates need. They may change in any release.
-pub mod internal {
-    pub use super::simulation::{SimulatedSet, simulate_failures};
-}
 
 /// The replicated state as it would be after a command.
 #[derive(Clone, Debug)]
@@ -158,5 +149,3 @@ pub fn dropped_connections(
         | Action::Conntrack(_) => 0,
     }
 }
-
-pub use crate::released_paths::aliases::change_preview::*;

@@ -106,8 +106,6 @@ pub fn steps_for_revision(steps: Vec<Step>, revision: u64) -> Vec<(u32, Step)> {
     ordered
 }
 
-pub use crate::released_paths::aliases::change_trace::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -349,7 +349,6 @@ pub struct Discovered {
     ///
     /// Older agents drop this field, so replicas may differ in it. Only proposals may depend on it, and never the
     /// outcome of an entry.
-    #[doc(hidden)]
     pub inherited: BTreeSet<SocketAddr>,
 }
 
@@ -447,5 +446,3 @@ pub struct RevisionSummary {
     /// One line per changed object, such as `services/web: scheduler wlc -> rr`.
     pub changes: Vec<String>,
 }
-
-pub use crate::released_paths::aliases::command::*;

@@ -278,7 +278,6 @@ pub fn disconnected(group: &str) -> String {
 /// Returns the best director in `others` (most preferred first) that outranks the holder and could take over.
 /// `quorum_writable` is whether a majority of voters can write their logs, which an election needs but the lease does
 /// not.
-#[doc(hidden)]
 #[must_use]
 pub fn successor<T>(
     holder: &Fitness,
@@ -305,5 +304,3 @@ pub fn rank<T>(directors: &mut Vec<(T, Fitness)>, group_count: usize) {
     ranked.sort_by_key(|(beaten, _)| *beaten);
     directors.extend(ranked.into_iter().map(|(_, director)| director));
 }
-
-pub use crate::released_paths::aliases::director_ranking::*;

@@ -11,28 +11,19 @@ mod reported_health;
 mod safeguards;
 mod warnings;
 
+pub use reported_health::last_reported_unhealthy;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use crate::command::{Discovered, SourceStatus};
 use crate::model::{Document, RealServer};
 
-/// Items that other lvsmesh crates need. They may change in any release.
-pub mod internal {
-    pub use super::reported_health::last_reported_unhealthy;
-}
-
-#[doc(hidden)]
 pub use file_sd::{GroupKey, TargetList, is_target, is_weight_label};
 pub use file_sd::{Targets, targets};
-#[doc(hidden)]
 pub use instances::{InstanceHealth, Instances};
-#[doc(hidden)]
 pub use maintenance::{drain_for_maintenance, unlisted_reason};
-#[doc(hidden)]
 pub use partial_answers::RecentAnswers;
 pub use safeguards::{SafeguardedResult, Safeguards};
-#[doc(hidden)]
 pub use warnings::Warnings;
 
 /// Removes VIPs and non-unicast addresses from a discovery result. Returns the rest, and one warning per removed
@@ -79,7 +70,6 @@ pub fn filter_usable_real_servers(
 ///
 /// An empty or failed result keeps the last good set and marks it stale, or lost if there is none. For a duplicate real
 /// server, the first weight wins.
-#[doc(hidden)]
 pub fn merge_discovery_result(
     pool: &str,
     result: Result<Vec<RealServer>, String>,
@@ -133,8 +123,6 @@ pub fn note_unhealthy(
         }
     }
 }
-
-pub use crate::released_paths::aliases::discovery::*;
 
 #[cfg(test)]
 mod tests {

@@ -6,7 +6,6 @@
 
 mod addressing;
 pub mod clocks;
-#[doc(hidden)]
 pub mod connection_tables;
 pub mod disk;
 mod finding;
@@ -41,26 +40,21 @@ use ports::Port;
 use process_privileges::Process;
 use sysctls::Setting;
 
-pub use crate::released_paths::aliases::doctor::*;
+pub use addressing::{
+    MisplacedVip, OwnInterface, UnmanagedServers, check_addressing, interface_of,
+    lost_address_findings, missing_addresses,
+};
+pub use connection_tables::check_conntrack_table;
+pub use firewall::{FirewallReport, check_firewall};
+pub use former_member::former_member_hint;
+pub use large_packets::check_large_packets;
+pub use leftovers::check_leftovers;
+pub use masquerade::{MasqueradeTrap, check_masquerade};
+pub use operator_expiry::LongLivedCertificate;
+pub use other_agents::AgentIntroduction;
+pub use service_packets::PacketRoutes;
 
-/// Items that other lvsmesh crates need. They may change in any release.
-pub mod internal {
-    pub use super::addressing::{
-        MisplacedVip, OwnInterface, UnmanagedServers, check_addressing, interface_of,
-        lost_address_findings, missing_addresses,
-    };
-    pub use super::connection_tables::check_conntrack_table;
-    pub use super::firewall::{FirewallReport, check_firewall};
-    pub use super::former_member::former_member_hint;
-    pub use super::large_packets::check_large_packets;
-    pub use super::leftovers::check_leftovers;
-    pub use super::masquerade::{MasqueradeTrap, check_masquerade};
-    pub use super::operator_expiry::LongLivedCertificate;
-    pub use super::other_agents::AgentIntroduction;
-    pub use super::service_packets::PacketRoutes;
-
-    pub const STRANGER_REMEDY: &str = "remove the address there, or set `arp_ignore` to 1 and `arp_announce` to 2 if it is a real server";
-}
+pub const STRANGER_REMEDY: &str = "remove the address there, or set `arp_ignore` to 1 and `arp_announce` to 2 if it is a real server";
 
 /// The observed state of a machine. A field is `None` or empty if it could not be read or does not apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

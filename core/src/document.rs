@@ -23,24 +23,23 @@ mod ipvs;
 mod notifications;
 mod pool;
 mod real_server;
-#[doc(hidden)]
-#[path = "released_paths/document.rs"]
-pub(crate) mod released_paths;
 mod routed_vips;
 mod routes_and_rules;
 mod service;
 mod service_registration;
 mod sorry_pool;
 mod tls;
-#[doc(hidden)]
 pub mod trials;
 mod vip;
 mod virtual_routers;
 mod vrrp;
 mod warnings;
 
+pub use change_rules::added_violations;
 pub use discovery::is_url;
-#[doc(hidden)]
+pub use failover_sets::members::{
+    failover_set_faults, failover_set_warnings, sets_without_voter, sync_loop,
+};
 pub use grammar::FirstFaults;
 use grammar::{At, Difference, Faults, Findings, Map, write_list, write_object};
 pub use grammar::{Change, Detail, Effect, Enumeration, Fault, Key, Kind, Object, Value};
@@ -54,14 +53,6 @@ pub use warnings::{
 
 use crate::model::Document;
 
-/// Items that other lvsmesh crates need. They may change in any release.
-pub mod internal {
-    pub use super::change_rules::added_violations;
-    pub use super::failover_sets::members::{
-        failover_set_faults, failover_set_warnings, sets_without_voter, sync_loop,
-    };
-}
-
 /// The document's parsing helpers, for reuse with other configuration files.
 pub mod reading {
     pub use super::grammar::{At, Faults, Map, boolean, list, nearest, string};
@@ -74,8 +65,6 @@ pub mod limits {
     pub use super::health_check::{RETRIES, RETRY_DELAY, TIMEOUT};
     pub use super::ipvs::{IPVS_TIMEOUT, SYNC_MAXLEN};
     pub use super::pool::CHECKS;
-    #[doc(hidden)]
-    pub use super::released_paths::limits::*;
     pub use super::vip::{EXCLUDED, GARP_INTERVAL, GARP_REFRESH, GARP_REPEAT, VIP_ADDRESSES};
     pub use super::vrrp::{
         ADVERT_STEP_V2, ADVERT_STEP_V3, ADVERT_V2, ADVERT_V3, PASS, UNICAST_PEERS,
@@ -122,7 +111,6 @@ pub fn decode(value: &Value) -> Result<Document, Vec<Fault>> {
 /// # Errors
 ///
 /// Returns up to `max_faults` faults, and the number of all.
-#[doc(hidden)]
 pub fn decode_keeping_first_faults(
     value: &Value,
     max_faults: usize,
@@ -234,8 +222,6 @@ fn collect_violations(document: &Document, mut findings: Findings) -> FirstFault
     trials::validate(document, &mut findings);
     findings.finish()
 }
-
-pub use crate::released_paths::aliases::document::*;
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -14,9 +14,7 @@ use std::fmt;
 pub use integration_failures::FailureTracker;
 pub use leader_observation::{Fact, MonitoredComponent};
 pub use node_monitor::{ClusterSample, Leadership, NodeMonitor};
-#[doc(hidden)]
 pub use operator_messages::{ROLLBACK_REQUESTED, redact_operator_message};
-#[doc(hidden)]
 pub use outage_starts::OutageStarts;
 
 use crate::model::SetName;
@@ -137,38 +135,17 @@ pub enum Kind {
     /// No other host uses the group's addresses any more.
     AddressConflictEnded,
     /// A director was drained on request.
-    #[doc(hidden)]
     DirectorDrained,
     /// A director's drain has ended.
-    #[doc(hidden)]
     DirectorUndrained,
     /// Another machine, or none, serves a VIP group on trial.
     ///
     /// This trial is `vips[].trial`, not that of a change that awaits confirmation ([`Self::OnTrial`]).
-    #[doc(hidden)]
     TrialVipMoved,
 }
 
 impl Kind {
-    /// The kinds of feature level 6.
-    pub(crate) const LEVEL_6: [Self; 1] = [Self::NodeReplaced];
-
-    /// The kinds of feature level 7.
-    pub(crate) const LEVEL_7: [Self; 4] = [
-        Self::AddressConflict,
-        Self::AddressConflictEnded,
-        Self::RealServerSuspect,
-        Self::RealServerCleared,
-    ];
-
-    /// The kinds of feature level 9.
-    pub(crate) const LEVEL_9: [Self; 2] = [Self::DirectorDrained, Self::DirectorUndrained];
-
-    /// The kinds of feature level 10.
-    pub(crate) const LEVEL_10: [Self; 1] = [Self::TrialVipMoved];
-
-    /// The kinds up to feature level 5. The length is part of the released interface.
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 42] = [
         Self::VipsMoved,
         Self::VipsLost,
         Self::RealServerDown,
@@ -203,6 +180,14 @@ impl Kind {
         Self::TrackingRecovered,
         Self::PathFailed,
         Self::PathRecovered,
+        Self::NodeReplaced,
+        Self::AddressConflict,
+        Self::AddressConflictEnded,
+        Self::RealServerSuspect,
+        Self::RealServerCleared,
+        Self::DirectorDrained,
+        Self::DirectorUndrained,
+        Self::TrialVipMoved,
     ];
 
     /// Returns the kind's name, which is stable across releases.
@@ -257,13 +242,7 @@ impl Kind {
     /// Returns the kind with the given [`Self::name`].
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL
-            .into_iter()
-            .chain(Self::LEVEL_6)
-            .chain(Self::LEVEL_7)
-            .chain(Self::LEVEL_9)
-            .chain(Self::LEVEL_10)
-            .find(|kind| kind.name() == name)
+        Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
     /// Whether the kind is about a suspect real server. No notification is sent for such an event.
@@ -400,8 +379,6 @@ impl Event {
         text.replace(char::is_control, " ")
     }
 }
-
-pub use crate::released_paths::aliases::events::*;
 
 #[cfg(test)]
 mod tests {

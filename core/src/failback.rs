@@ -330,7 +330,6 @@ pub fn check_sync_ratio(synced: usize, sampled: usize) -> Result<(), String> {
 /// # Errors
 ///
 /// As [`check_sync_ratio`].
-#[doc(hidden)]
 pub fn check_sync_counters(
     holder: &BTreeMap<String, u64>,
     standby: &BTreeMap<String, u64>,
@@ -344,7 +343,6 @@ pub fn check_sync_counters(
 
 /// Whether [`check_sync_counters`] would skip one of the holder's services. Even one without active connections counts:
 /// a connection that the holder has taken over is not in its counters while it is idle.
-#[doc(hidden)]
 #[must_use]
 pub fn lacks_sync_counters(
     holder: &BTreeMap<String, u64>,
@@ -356,8 +354,6 @@ pub fn lacks_sync_counters(
 fn wait_verdict(to: NodeId, until: Until) -> Verdict {
     Verdict::Wait(Waiting { to, until })
 }
-
-pub use crate::released_paths::aliases::failback::*;
 
 #[cfg(test)]
 mod tests;

@@ -23,24 +23,18 @@ mod tests;
 mod uplink;
 mod view;
 
-/// Items that other lvsmesh crates need. They may change in any release.
-pub mod internal {
-    pub use super::controllers::Controllers;
-    pub use super::inquiry::{Inquiries, Inquiry, Question, Subject};
-    pub use super::item_inquiries::{ItemInquiries, ItemRecord};
-    pub use super::outage::SetOutage;
-    pub use super::senders::{PeerSenders, SenderId, is_virtual_mac};
-    pub use super::sets::{SetConfig, SetReport};
-    pub use super::uplink::{MAX_OWN_PACKETS, Neighbours, PROBE_INTERVAL, Traffic, Uplink};
-}
-
-#[doc(hidden)]
 pub use claim_progress::{ClaimProgress, ClaimReport};
 pub use controller::{Controller, DISK_TEST_INTERVAL, Decision, Local, Rival, TICK};
+pub use controllers::Controllers;
 pub use handover::{Handover, Progress, Refusal, Step};
+pub use inquiry::{Inquiries, Inquiry, Question, Subject};
+pub use item_inquiries::{ItemInquiries, ItemRecord};
+pub use outage::SetOutage;
 pub use outage::{Loss, Outage};
 pub use posture::{Penalty, Posture};
 pub use reports::Reports;
-#[doc(hidden)]
+pub use senders::{PeerSenders, SenderId, is_virtual_mac};
 pub use sets::MoveStep;
+pub use sets::{SetConfig, SetReport};
+pub use uplink::{MAX_OWN_PACKETS, Neighbours, PROBE_INTERVAL, Traffic, Uplink};
 pub use view::{FleetView, Hold, Move, NodeView, Route, is_drained, policy};

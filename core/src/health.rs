@@ -150,7 +150,6 @@ impl Check {
     }
 
     /// Returns the latest probe's result, and when it arrived. It may differ from the health while retries remain.
-    #[doc(hidden)]
     #[must_use]
     pub const fn last_result(&self) -> Option<&(Mono, Result<(), String>)> {
         self.last_result.as_ref()
@@ -244,5 +243,3 @@ fn format_fault(failure: &str, probes: u32) -> String {
     let times = if probes == 1 { "1 probe".to_owned() } else { format!("{probes} probes") };
     format!("{failure} ({times} in a row)")
 }
-
-pub use crate::released_paths::aliases::health::*;

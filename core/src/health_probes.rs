@@ -15,17 +15,12 @@ mod suspects;
 #[cfg(test)]
 mod tests;
 
-/// Items that other lvsmesh crates need. They may change in any release.
-pub mod internal {
-    pub use super::probe_spec::passes_on_timeout;
-    pub use super::suspects::{Hint, HintedProbe, Suspects, watched_ports};
-}
-
 pub use encapsulation::wrap;
 pub use forwarding_paths::ForwardingPath;
 pub use probe_location::Delegate;
 pub(crate) use probe_location::agent_addresses;
 pub(crate) use probe_spec::PoolQueries;
+pub use probe_spec::passes_on_timeout;
 pub use probe_spec::{Query, queries};
 pub(crate) use routed_pools::routed_pools_by_name as routed_pools;
 pub use routed_results::{Reach, RoutedResults};
@@ -33,5 +28,4 @@ pub use scheduler::{Change, ProbeScheduler};
 pub use second_opinion::SecondOpinion;
 pub use slow_start::SlowStart;
 pub use standby_results::{Differing, HealthView, HealthViewTracker};
-
-pub use crate::released_paths::aliases::health_probes::*;
+pub use suspects::{Hint, HintedProbe, Suspects, watched_ports};

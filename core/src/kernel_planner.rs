@@ -16,14 +16,12 @@ mod eligibility;
 mod exclusion;
 mod explain;
 mod forwarding_setup;
-#[doc(hidden)]
 pub mod found_services;
 mod full_plan;
 mod holder_preference;
 mod holdings;
 mod incremental;
 mod interfaces;
-pub mod internal;
 mod ipvs_table;
 mod listen_addresses;
 mod local_discovery;
@@ -36,24 +34,30 @@ mod tests;
 mod weight_explanation;
 mod weights;
 
+pub use connection_expiry::{EXPIRE_NODEST_CONN, connection_expiry_warnings};
+pub use deployments::{UndrainOutlook, servers_still_needed};
 pub use director_settings::implied_sysctls;
-#[doc(hidden)]
+pub use directors_in_pools::{
+    is_forwarded_to, missing_role_warnings, paused_sync_warning, undeclared_address_faults,
+};
+pub use exclusion::{BlockedVips, Exclusion, blocked_vips};
 pub use explain::explain_trials;
 pub use explain::{
     Quorum, RealServerAvailability, RealServerView, ServiceView, SorryView, explain, quorums,
     real_server_availability, service_keys, sorry_pool_activity,
 };
-pub(crate) use full_plan::has_service_in;
 pub use full_plan::plan_node;
+pub use full_plan::{node_needs_table, plan_node_holding};
 pub use holder_preference::election_rank;
+pub use holder_preference::{preferred_directors_in, set_directors};
+pub use holdings::{Holdings, vip_group_of};
 pub use incremental::{Change, IncrementalPlanner};
 pub use interfaces::Interfaces;
 pub use listen_addresses::{
     ListenAddress, parse_socket, required_listen_addresses, socket_accepts,
 };
+pub use local_discovery::{discovery_pause, servers_awaiting_setup};
 pub use weight_explanation::{
     ExplanationStep, PoolExplanation, WeightExplanation, desired_service_table, explain_weights,
     service_keys_by_name, service_names_by_key,
 };
-
-pub use crate::released_paths::aliases::kernel_planner::*;

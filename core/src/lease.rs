@@ -36,14 +36,11 @@ use crate::time::Mono;
 pub(crate) use adaptive_timing::GrowthCause;
 pub use config::{Faults, LeaseConfig};
 pub use effects::Effects;
-#[doc(hidden)]
 pub use heartbeat_loss::{HeartbeatLoss, LinkLoss};
 pub use state::{Lease, Phase, Promise};
 pub use state_machine::Status;
 pub use timing::{Adaptive, Profile, RuleBroken, Span, Timing};
 pub use wire::Message;
-
-pub use crate::released_paths::aliases::lease::*;
 
 /// Maximum number of voters: five, plus room for membership changes in progress. With more, no node gets a lease.
 pub const VOTERS_MAX: usize = 9;

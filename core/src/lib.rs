@@ -23,11 +23,6 @@
 //! | plan | one node's desired kernel state | [`kernel_planner`], `NodePlan` |
 //! | plan | the operations that bring a kernel to that state | [`plan`], `Plan` |
 //! | plan | the preview of a change | `lvsctl plan`, [`change_preview`] |
-//!
-//! # Stability
-//!
-//! This crate is internal to lvsmesh; the supported API is gRPC (`docs/reference/grpc.md`). Released paths, signatures,
-//! fields and variants stay, but structs and enums may gain members. New items in an `internal` module may change.
 
 pub mod auto_rollback;
 pub mod change_preview;
@@ -48,7 +43,6 @@ pub mod kernel_planner;
 pub mod lease;
 pub mod membership;
 pub mod model;
-#[doc(hidden)]
 pub mod node_down;
 pub mod notify;
 pub mod packet;
@@ -56,8 +50,6 @@ pub mod peer_identity;
 pub mod peer_paths;
 pub mod pki;
 pub mod plan;
-#[doc(hidden)]
-mod released_paths;
 pub mod released_text;
 pub mod routed_vips;
 pub mod service_health;
@@ -65,10 +57,7 @@ pub mod service_registration;
 pub mod sole_voter;
 pub mod state;
 pub mod time;
-#[doc(hidden)]
 pub mod trial_observer;
 pub mod version;
 pub mod vip_engine;
 pub mod vrrp;
-
-pub use crate::released_paths::aliases::root::*;

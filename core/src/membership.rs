@@ -3,8 +3,9 @@
 //! Inputs: the members, the current configuration and each node's replication progress. Output: the next change, if
 //! any.
 
-pub mod internal;
+mod joining;
 
+pub use joining::{JoinMode, may_replace};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::{Member, NodeId};
@@ -80,7 +81,6 @@ pub fn voters<'a>(members: impl IntoIterator<Item = &'a Member>) -> BTreeSet<Nod
 }
 
 /// Returns why a director has no vote in a fleet with this many voters.
-#[doc(hidden)]
 #[must_use]
 pub const fn missing_vote_reason(voters: usize) -> &'static str {
     if voters >= MAX_VOTING_DIRECTORS {
@@ -233,8 +233,6 @@ impl Configuration<'_> {
             .map(|successor| Change::HandOver(*successor))
     }
 }
-
-pub use crate::released_paths::aliases::membership::*;
 
 #[cfg(test)]
 mod tests {

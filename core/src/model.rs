@@ -22,17 +22,10 @@ mod tls;
 mod trial;
 mod vip;
 
-/// Items that other lvsmesh crates need. They may change in any release.
-pub mod internal {
-    pub use super::failover_set::SetName;
-    pub use super::pool_index::PoolIndex;
-}
-
 use std::time::Duration;
 
 pub use discovery::*;
 pub use document_delta::*;
-#[doc(hidden)]
 pub use failover_set::SetName;
 pub use forwarding::*;
 pub use health_check::*;
@@ -40,6 +33,7 @@ pub use ipvs::{Connections, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts};
 pub use node::*;
 pub use notifications::*;
 pub use pool::*;
+pub use pool_index::PoolIndex;
 pub use routed_vips::{Routed, Unserved};
 pub use routes_and_rules::{MAIN_TABLE, VipRoute, VipRule};
 pub use secret::Secret;
@@ -185,5 +179,3 @@ impl Failback {
         }
     }
 }
-
-pub use crate::released_paths::aliases::model::*;

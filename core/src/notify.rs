@@ -2,5 +2,6 @@
 
 pub mod batching;
 pub mod hooks;
-pub mod internal;
 pub mod mail_text;
+
+pub use hooks::down_at_stop::{StopNotices, notices_at_stop, start_as_down};

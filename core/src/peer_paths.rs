@@ -11,10 +11,7 @@ mod peer;
 mod tests;
 mod wire;
 
-/// The interface to the agent and the simulator, which may change between releases.
-pub mod internal {
-    pub use super::networks::{Networks, Offering};
-    pub use super::paths::{Call, Config, PROBE_INTERVAL, PeerPaths};
-    pub use super::peer::{KnownSpare, Offer, PathFault, VerifiedSpare};
-    pub use super::wire::{Path, Probe, copy_header, open_copy};
-}
+pub use networks::{Networks, Offering};
+pub use paths::{Call, Config, PROBE_INTERVAL, PeerPaths};
+pub use peer::{KnownSpare, Offer, PathFault, VerifiedSpare};
+pub use wire::{Path, Probe, copy_header, open_copy};

@@ -17,7 +17,6 @@ pub(crate) mod diff;
 pub mod firewall_marks;
 pub mod forwarding;
 pub mod hash_schedulers;
-pub mod internal;
 pub mod ipvs_settings;
 mod ipvs_table;
 mod left_behind;
@@ -28,6 +27,10 @@ mod router_advertisements;
 pub use action::{Action, GlobalsAction, HostAction, MarksAction, Op, PathAction, TableAction};
 pub(crate) use addresses_and_sysctls::arp_sysctls;
 pub use addresses_and_sysctls::{Address, LOOPBACK, SettingChange, Sysctl, Want};
+pub use conntrack::{
+    CONNTRACK_SYSCTL, CONNTRACK_TABLE, ConntrackAction, ConntrackRules, ObservedConntrack,
+    Selector, SourceNatRule,
+};
 pub use desired_kernel_state::{DirectorSettings, NodePlan, RealServerConfig};
 pub use diff::{
     Failed, Plan, address_fault, address_faults, arp_fault, batches, blocks, diff, diff_within,
@@ -37,8 +40,6 @@ pub use ipvs_settings::{Globals, SyncDaemon, SyncRole, Timeout};
 pub use ipvs_table::{
     Counters, Destination, Extent, Method, ServiceKey, ServiceSpec, Table, VirtualService,
 };
-#[doc(hidden)]
 pub use left_behind::left_behind;
 pub use observed_kernel_state::{Found, Observed, Owned};
-
-pub use crate::released_paths::aliases::plan::*;
+pub use router_advertisements::{IPV6_FORWARDING_SYSCTL, Ipv6Uplinks, advertisement_sysctls};

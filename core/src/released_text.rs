@@ -4,105 +4,102 @@
 //! Other code matches text too: `status` and the web UI to merge a node's warnings, `lvsctl` to word its errors, and
 //! the debug bundle to redact audit entries. Search for a sentence before rewording it.
 
-/// The parsers, which may change between releases.
-pub mod internal {
-    use crate::peer_identity::SECOND_INIT;
-    use crate::vrrp::hand_back_requests::{UNDO_TAKE_MESSAGE, YIELD_MESSAGE};
+use crate::peer_identity::SECOND_INIT;
+use crate::vrrp::hand_back_requests::{UNDO_TAKE_MESSAGE, YIELD_MESSAGE};
 
-    /// Ends the error of a connection to a node whose certificate is from an untrusted CA.
-    pub const UNKNOWN_CA: &str = "it has another CA";
+/// Ends the error of a connection to a node whose certificate is from an untrusted CA.
+pub const UNKNOWN_CA: &str = "it has another CA";
 
-    /// Why a call failed although the node's machine answers.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub enum PeerError<'a> {
-        OtherFleet,
-        OtherNode,
-        /// The node is in another fleet, or its fleet has rotated the CA without the caller.
-        UnknownCa,
-        /// The certificate of the called node has expired.
-        ExpiredCertificate,
-        /// One node does not accept the other as a member, for this reason.
-        Rejected(&'a str),
-        NoAgent,
-    }
+/// Why a call failed although the node's machine answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerError<'a> {
+    OtherFleet,
+    OtherNode,
+    /// The node is in another fleet, or its fleet has rotated the CA without the caller.
+    UnknownCa,
+    /// The certificate of the called node has expired.
+    ExpiredCertificate,
+    /// One node does not accept the other as a member, for this reason.
+    Rejected(&'a str),
+    NoAgent,
+}
 
-    impl<'a> PeerError<'a> {
-        /// Recognizes the error of a connection, a TLS handshake or a remote agent.
-        #[must_use]
-        pub fn parse(error: &'a str) -> Option<Self> {
-            let has = |parts: &str| parts.split('|').any(|part| error.contains(part));
-            if has(SECOND_INIT) {
-                Some(Self::OtherFleet)
-            } else if has(UNKNOWN_CA) {
-                Some(Self::UnknownCa)
-            } else if has("invalid peer certificate: certificate expired") {
-                Some(Self::ExpiredCertificate)
-            } else if has("has the address of node|answers at that address|is not that of") {
-                Some(Self::OtherNode)
-            } else if has("epoch|was removed from the fleet|not known as a fleet member") {
-                error.rsplit(": ").next().map(Self::Rejected)
-            } else {
-                error.to_lowercase().contains("connection refused").then_some(Self::NoAgent)
-            }
-        }
-    }
-
-    /// The command in an entry of the audit log, such as `drain rs-1 --service web: new kernel`.
-    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-    pub struct AuditedCommand<'a> {
-        /// `drain` or `undrain`.
-        pub is_drain: bool,
-        pub is_failover: bool,
-        pub real_server: Option<&'a str>,
-        pub service: Option<&'a str>,
-    }
-
-    impl<'a> AuditedCommand<'a> {
-        #[must_use]
-        pub fn parse(entry: &'a str) -> Self {
-            let mut words = entry.split(": ").next().unwrap_or_default().split(' ');
-            let verb = words.next().unwrap_or_default();
-            let is_drain = matches!(verb, "drain" | "undrain");
-            let real_server = words.clone().next().filter(|_| is_drain || verb == "override");
-            let service = words.skip_while(|word| *word != "--service").nth(1);
-            Self { is_drain, is_failover: verb == "failover", real_server, service }
-        }
-    }
-
-    /// The purpose of a revision, according to its message.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub(crate) enum RevisionIntent<'a> {
-        /// Returns the named VIP group to another VRRP router.
-        HandBack(&'a str),
-        Rollback,
-        AutomaticRollback,
-    }
-
-    impl<'a> RevisionIntent<'a> {
-        pub(crate) fn parse(message: &'a str) -> Option<Self> {
-            let prefixes = [YIELD_MESSAGE, UNDO_TAKE_MESSAGE];
-            if let Some(group) = prefixes.iter().find_map(|it| message.strip_prefix(it)) {
-                return Some(Self::HandBack(group));
-            }
-            let subject = message.split(": ").next()?;
-            if rollback_target(subject).is_some() {
-                return Some(Self::Rollback);
-            }
-            rolled_back_revision(message).map(|_| Self::AutomaticRollback)
-        }
-    }
-
-    /// Returns the pending revision that a revision with this message has rolled back, and the reason.
+impl<'a> PeerError<'a> {
+    /// Recognizes the error of a connection, a TLS handshake or a remote agent.
     #[must_use]
-    pub fn rolled_back_revision(message: &str) -> Option<(u64, &str)> {
-        let (subject, reason) = message.split_once(": ").unwrap_or((message, ""));
-        let revision = subject.strip_prefix("revision ")?.strip_suffix(" was rolled back")?;
-        Some((revision.parse().ok()?, reason))
+    pub fn parse(error: &'a str) -> Option<Self> {
+        let has = |parts: &str| parts.split('|').any(|part| error.contains(part));
+        if has(SECOND_INIT) {
+            Some(Self::OtherFleet)
+        } else if has(UNKNOWN_CA) {
+            Some(Self::UnknownCa)
+        } else if has("invalid peer certificate: certificate expired") {
+            Some(Self::ExpiredCertificate)
+        } else if has("has the address of node|answers at that address|is not that of") {
+            Some(Self::OtherNode)
+        } else if has("epoch|was removed from the fleet|not known as a fleet member") {
+            error.rsplit(": ").next().map(Self::Rejected)
+        } else {
+            error.to_lowercase().contains("connection refused").then_some(Self::NoAgent)
+        }
     }
+}
 
-    /// Returns the revision in the default message of a rollback.
+/// The command in an entry of the audit log, such as `drain rs-1 --service web: new kernel`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AuditedCommand<'a> {
+    /// `drain` or `undrain`.
+    pub is_drain: bool,
+    pub is_failover: bool,
+    pub real_server: Option<&'a str>,
+    pub service: Option<&'a str>,
+}
+
+impl<'a> AuditedCommand<'a> {
     #[must_use]
-    pub fn rollback_target(message: &str) -> Option<u64> {
-        message.trim_start_matches("roll").strip_prefix("back to revision ")?.parse().ok()
+    pub fn parse(entry: &'a str) -> Self {
+        let mut words = entry.split(": ").next().unwrap_or_default().split(' ');
+        let verb = words.next().unwrap_or_default();
+        let is_drain = matches!(verb, "drain" | "undrain");
+        let real_server = words.clone().next().filter(|_| is_drain || verb == "override");
+        let service = words.skip_while(|word| *word != "--service").nth(1);
+        Self { is_drain, is_failover: verb == "failover", real_server, service }
     }
+}
+
+/// The purpose of a revision, according to its message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RevisionIntent<'a> {
+    /// Returns the named VIP group to another VRRP router.
+    HandBack(&'a str),
+    Rollback,
+    AutomaticRollback,
+}
+
+impl<'a> RevisionIntent<'a> {
+    pub(crate) fn parse(message: &'a str) -> Option<Self> {
+        let prefixes = [YIELD_MESSAGE, UNDO_TAKE_MESSAGE];
+        if let Some(group) = prefixes.iter().find_map(|it| message.strip_prefix(it)) {
+            return Some(Self::HandBack(group));
+        }
+        let subject = message.split(": ").next()?;
+        if rollback_target(subject).is_some() {
+            return Some(Self::Rollback);
+        }
+        rolled_back_revision(message).map(|_| Self::AutomaticRollback)
+    }
+}
+
+/// Returns the pending revision that a revision with this message has rolled back, and the reason.
+#[must_use]
+pub fn rolled_back_revision(message: &str) -> Option<(u64, &str)> {
+    let (subject, reason) = message.split_once(": ").unwrap_or((message, ""));
+    let revision = subject.strip_prefix("revision ")?.strip_suffix(" was rolled back")?;
+    Some((revision.parse().ok()?, reason))
+}
+
+/// Returns the revision in the default message of a rollback.
+#[must_use]
+pub fn rollback_target(message: &str) -> Option<u64> {
+    message.trim_start_matches("roll").strip_prefix("back to revision ")?.parse().ok()
 }

@@ -23,5 +23,3 @@ pub use forwarding::{GroupTable, inspect};
 pub use hash_order::{OrderRank, OrderSurvey};
 pub use kernel_state_lag::{Freshness, MAX_STALENESS};
 pub use packet_meter::{PacketCounters, PacketMeter, PacketRate};
-
-pub use crate::released_paths::aliases::routed_vips::*;

@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-#[doc(hidden)]
 pub use observed::{OwnClaims, silent_groups};
 
 use crate::command::{Announcement, Export, Route};
@@ -124,13 +123,10 @@ pub enum Reason {
         all: bool,
     },
     /// Nobody answers for a VIP group on trial.
-    #[doc(hidden)]
     TrialUnserved,
     /// It is unknown who serves a VIP group on trial. Holds the cause.
-    #[doc(hidden)]
     TrialUnobserved(String),
     /// A service on trial would not work after a takeover. Holds the cause.
-    #[doc(hidden)]
     TakeoverWouldFail(String),
 }
 
@@ -349,7 +345,6 @@ pub struct Facts {
     /// By service name: the worst data path fault that its forwarding directors report.
     pub paths: BTreeMap<String, Fault>,
     /// The problem of each VIP group on trial, if it has one. No other field applies to these groups.
-    #[doc(hidden)]
     pub trials: BTreeMap<String, Option<Reason>>,
 }
 

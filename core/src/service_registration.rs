@@ -192,7 +192,5 @@ impl Ledger {
     }
 }
 
-pub use crate::released_paths::aliases::service_registration::*;
-
 #[cfg(test)]
 mod tests;

@@ -64,6 +64,7 @@ use crate::command::{
     Amend, Apply, Candidate, Discovered, DynamicWeight, HealthChange, Outcome, Place, Readiness,
     Rejection, RevisionSummary,
 };
+use crate::document::changes;
 use crate::events::{Event, Kind};
 use crate::fleet_id::FleetId;
 use crate::health::{LocalFailures, Unhealthy};
@@ -589,8 +590,6 @@ impl State {
         self.real_servers(pool).iter().any(|listed| listed.socket_addr() == real_server)
     }
 }
-
-pub use crate::released_paths::aliases::state::*;
 
 #[cfg(test)]
 mod tests;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use crate::model::{Peers, Vip};
 use crate::packet::arp::Mac;
 use crate::time::Mono;
-use crate::vip_engine::internal::{Packet, ReceivedAdvert};
+use crate::vip_engine::{Packet, ReceivedAdvert};
 use crate::vrrp::advert_comparison::{rejection, shares_only_vrid};
 use crate::vrrp::virtual_router::share_adverts;
 use crate::vrrp::{PRIORITY_GOODBYE, TTL};

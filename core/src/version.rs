@@ -99,28 +99,20 @@ pub enum Feature {
     /// The event log also keeps older events that do not follow from health checks.
     OlderEvents,
     /// VIP groups on trial (`vips[].trial`).
-    #[doc(hidden)]
     Trials,
     /// Events for a director's drain, and for a pending change that an operator rolls back.
-    #[doc(hidden)]
     OperatorEvents,
     /// Link-local VIPs at any position of a group, and on several interfaces.
-    #[doc(hidden)]
     LinkLocalGateways,
     /// `keep_prefix` and `vrrp.interface` of VIP groups, and `onlink` of their routes.
-    #[doc(hidden)]
     RouterKeys,
     /// Events for the machine that serves a VIP group on trial, and none for a holder that holds nothing meanwhile.
-    #[doc(hidden)]
     TrialEvents,
     /// A slow start for a real server that leaves its registry's maintenance mode.
-    #[doc(hidden)]
     SlowStartAfterMaintenance,
     /// `probe: false` under `no_quorum: auto` and `vrrp-fallback`.
-    #[doc(hidden)]
     UnprobedFallback,
     /// `lvsctl node down`, and its declaration in the log store.
-    #[doc(hidden)]
     NodeDown,
 }
 

@@ -66,22 +66,17 @@ mod tenure;
 #[cfg(test)]
 mod tests;
 
-/// The engine's interface, which may change between releases.
-pub mod internal {
-    pub use super::effect::{AdvertFault, AdvertKind, Effect, Event, GroupEffect};
-    pub use super::engine::Engine;
-    pub use super::group::{Group, GroupState, UnrelatedRouter};
-    pub use super::heartbeat::Heartbeat;
-    pub use super::holder_signs::HolderSign;
-    pub use super::input::{
-        AddressClaim, GroupId, Input, Link, LocalAddresses, Packet, ReceivedAdvert,
-    };
-    pub use super::leftovers::{Cleanup, HostAddress, PreviousRun};
-    pub use super::many_addresses::{
-        FENCED_LIFETIME, fenced_ipv6_lifetime, needs_egress_filter, slow_release_warning,
-    };
-    pub use super::named_set::SetStatus;
-    pub use super::prefixes::{prefix_candidates, remove_overlapping};
-    pub use super::set_move::MoveError;
-    pub use super::tenure::Tenure;
-}
+pub use effect::{AdvertFault, AdvertKind, Effect, Event, GroupEffect};
+pub use engine::Engine;
+pub use group::{Group, GroupState, UnrelatedRouter};
+pub use heartbeat::Heartbeat;
+pub use holder_signs::HolderSign;
+pub use input::{AddressClaim, GroupId, Input, Link, LocalAddresses, Packet, ReceivedAdvert};
+pub use leftovers::{Cleanup, HostAddress, PreviousRun};
+pub use many_addresses::{
+    FENCED_LIFETIME, fenced_ipv6_lifetime, needs_egress_filter, slow_release_warning,
+};
+pub use named_set::SetStatus;
+pub use prefixes::{prefix_candidates, remove_overlapping};
+pub use set_move::MoveError;
+pub use tenure::Tenure;

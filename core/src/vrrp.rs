@@ -13,15 +13,11 @@
 pub mod address_conflicts;
 pub(crate) mod advert_comparison;
 pub mod foreign_master_coexistence;
-#[doc(hidden)]
 pub mod hand_back_requests;
 mod master;
 pub mod no_quorum_fallback;
 pub mod packet;
-#[doc(hidden)]
 pub mod virtual_router;
-
-pub use crate::released_paths::aliases::vrrp::*;
 
 pub use foreign_master_coexistence::Coexist;
 pub use master::Master;

@@ -8,11 +8,6 @@
 //!
 //! Data goes to standard output, and everything else to standard error. Table layouts may change. `-o json` is stable,
 //! and uses the field names of the `.proto` files.
-//!
-//! # Stability
-//!
-//! This crate is internal to lvsmesh; the supported API is gRPC (`docs/reference/grpc.md`). Released paths, signatures,
-//! fields and variants stay, but structs and enums may gain members. New items in an `internal` module may change.
 
 mod args;
 mod client;
@@ -42,37 +37,32 @@ use crate::output::Outcome;
 
 pub use crate::completion_shells::Shell;
 
-/// Unstable: the text output of commands, for tests that combine it with the agent's code.
-pub mod internal {
-    use lvsmesh_proto::v1::{NodeStatus, StatusResponse, WatchTrafficResponse};
+use lvsmesh_proto::v1::{NodeStatus, StatusResponse, WatchTrafficResponse};
 
-    use crate::render;
+/// Returns the output of `lvsctl status`, or with `wide` that of `lvsctl status -o wide`.
+#[must_use]
+pub fn render_status(status: &StatusResponse, wide: bool) -> String {
+    render::status::render_status(status, wide)
+}
 
-    /// Returns the output of `lvsctl status`, or with `wide` that of `lvsctl status -o wide`.
-    #[must_use]
-    pub fn render_status(status: &StatusResponse, wide: bool) -> String {
-        render::status::render_status(status, wide)
-    }
+/// Returns the output of `lvsctl top --once` without traffic.
+#[must_use]
+pub fn render_top(status: &StatusResponse) -> String {
+    let sample = WatchTrafficResponse { status: Some(status.clone()), ..Default::default() };
+    render::top::render_plain_text(&sample)
+}
 
-    /// Returns the output of `lvsctl top --once` without traffic.
-    #[must_use]
-    pub fn render_top(status: &StatusResponse) -> String {
-        let sample = WatchTrafficResponse { status: Some(status.clone()), ..Default::default() };
-        render::top::render_plain_text(&sample)
-    }
+/// Returns the output of `lvsctl explain` for the first VIP group, with a default document.
+#[must_use]
+pub fn explain_first_vip(status: &StatusResponse) -> String {
+    let document = lvsmesh_core::model::Document::default();
+    render::explain_vip::VipExplanation::new(&document, status, &status.vips[0], None).render()
+}
 
-    /// Returns the output of `lvsctl explain` for the first VIP group, with a default document.
-    #[must_use]
-    pub fn explain_first_vip(status: &StatusResponse) -> String {
-        let document = lvsmesh_core::model::Document::default();
-        render::explain_vip::VipExplanation::new(&document, status, &status.vips[0], None).render()
-    }
-
-    /// Returns the output of `lvsctl node describe`.
-    #[must_use]
-    pub fn render_node(status: &StatusResponse, node: &NodeStatus) -> String {
-        render::node_description::render(status, node)
-    }
+/// Returns the output of `lvsctl node describe`.
+#[must_use]
+pub fn render_node(status: &StatusResponse, node: &NodeStatus) -> String {
+    render::node_description::render(status, node)
 }
 
 /// Returns the clap command definition, from which the manual is generated.

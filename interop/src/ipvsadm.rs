@@ -408,5 +408,3 @@ fn parse_endpoint(text: &str) -> Result<(IpAddr, Option<u16>), String> {
     let port = port.map(str::parse).transpose().map_err(|_| invalid())?;
     Ok((address, port))
 }
-
-pub use crate::released_paths::aliases::ipvsadm::*;

@@ -33,5 +33,3 @@ pub async fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<usize>
     let receive = || recv(socket.as_raw_fd(), buffer, MsgFlags::empty()).map_err(io::Error::from);
     socket.async_io(Interest::READABLE | Interest::ERROR, receive).await
 }
-
-pub use crate::released_paths::aliases::datagram_error_queue::*;

@@ -122,7 +122,6 @@ pub struct Slot(u32);
 
 impl Slot {
     /// An additional slot that is never allocated, so that its deadline has always passed.
-    #[doc(hidden)]
     pub const CLOSED: Self = Self(SLOT_COUNT);
 }
 
@@ -286,5 +285,3 @@ impl EgressFilter {
         &self.mapped_slots[slot * 2 + offset]
     }
 }
-
-pub use crate::released_paths::aliases::egress_filter::*;

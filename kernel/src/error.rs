@@ -7,10 +7,10 @@ use lvsmesh_core::doctor::modules;
 use lvsmesh_core::doctor::process_privileges::PRIVILEGES;
 use lvsmesh_core::plan::firewall_marks::TABLE;
 use lvsmesh_core::plan::forwarding::TunnelKind;
-use lvsmesh_core::plan::internal::{CONNTRACK_TABLE, ConntrackAction};
 use lvsmesh_core::plan::{
     Action, GlobalsAction, HostAction, MarksAction, PathAction, ServiceKey, TableAction,
 };
+use lvsmesh_core::plan::{CONNTRACK_TABLE, ConntrackAction};
 pub use nix::errno::Errno;
 
 /// A request to the kernel that did not succeed.

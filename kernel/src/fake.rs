@@ -7,12 +7,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use lvsmesh_core::model::Scheduler;
-use lvsmesh_core::plan::internal::{ConntrackAction, ConntrackRules, ObservedConntrack};
 use lvsmesh_core::plan::ipvs_settings::Timeouts;
 use lvsmesh_core::plan::{
     Action, Address, Destination, Globals, GlobalsAction, HostAction, MarksAction, Method,
     Observed, ServiceKey, ServiceSpec, SyncDaemon, Sysctl, Table, TableAction, VirtualService,
 };
+use lvsmesh_core::plan::{ConntrackAction, ConntrackRules, ObservedConntrack};
 use lvsmesh_core::plan::{firewall_marks, forwarding};
 
 use crate::error::{Errno, KernelError, describe_action};
@@ -60,10 +60,8 @@ pub struct FakeState {
     pub reads: Reads,
     /// Number of reads of the state outside the IPVS table.
     pub host_reads: usize,
-    #[doc(hidden)]
     pub has_other_vrrp_daemon: bool,
     /// Number of times that untranslated UDP flows were reset.
-    #[doc(hidden)]
     pub flow_resets: usize,
 }
 

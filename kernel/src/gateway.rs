@@ -88,8 +88,6 @@ fn parse_ipv4_gateway(line: &str, interface: &str) -> Option<IpAddr> {
         .then(|| parse_hex(gateway).map(|bytes| Ipv4Addr::from(bytes.to_ne_bytes()).into()))?
 }
 
-pub use crate::released_paths::aliases::gateway::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,15 +10,9 @@
 //!   pre-encoded messages and do not allocate when sending.
 //!
 //! Network namespaces: every socket, and `/proc/sys/net`, belongs to the namespace of the *thread* that opened it.
-//!
-//! # Stability
-//!
-//! This crate is internal to lvsmesh; the supported API is gRPC (`docs/reference/grpc.md`). Released paths, signatures,
-//! fields and variants stay, but structs and enums may gain members. New items in an `internal` module may change.
 
 pub mod address;
 pub mod clock;
-#[doc(hidden)]
 pub mod conntrack;
 pub mod datagram_error_queue;
 pub mod dummy_devices;
@@ -30,7 +24,6 @@ pub mod gateway;
 mod genl;
 pub mod icmp_echo;
 pub mod interface;
-pub mod internal;
 pub mod ipvs;
 pub mod macvlan;
 pub mod modules;
@@ -40,8 +33,6 @@ mod nfnetlink;
 mod nft;
 pub mod poll;
 pub mod raw;
-#[doc(hidden)]
-mod released_paths;
 pub mod routing;
 pub mod runtime_state_file;
 pub mod socket_listing;
@@ -51,21 +42,32 @@ mod tunnels_and_routes;
 pub mod vip_netlink_socket;
 pub mod vip_probe;
 
+pub use interface::host_addresses::host_addresses;
+pub use interface::machine_addresses::{machine_addresses, machine_interfaces};
+pub use interface::machine_macs::machine_macs;
+pub use interface::prefixed_vips::prefixed_vips;
+pub use nft::exclusion::{
+    TABLE as EXCLUSION_TABLE, delete_exclusion_table, list_exclusion_table, replace_exclusion_table,
+};
+pub use nft::ruleset::list_firewall_rules;
+pub use nft::table_watch::TableWatch;
+pub use raw::frame_watch::{FrameWatch, ShortFrameCounter};
+pub use routing::events::RouteEvents;
+pub use socket_priority::bind_with_priority;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::net::IpAddr;
 use std::time::Duration;
+pub use vip_probe::syn::send_syn;
 
 pub use error::{Errno, KernelError, chain, ipvs_missing, load_ipvs};
+use lvsmesh_core::plan::ConntrackRules;
 use lvsmesh_core::plan::forwarding::{link_sysctls, redirect_sysctls};
-use lvsmesh_core::plan::internal::ConntrackRules;
 use lvsmesh_core::plan::ipvs_settings::WantedGlobals;
 use lvsmesh_core::plan::{
     Action, Address, NodePlan, Observed, Owned, ServiceKey, ServiceSpec, Sysctl, Table,
 };
 pub use netlink_backend::Linux;
-
-pub use crate::released_paths::aliases::root::*;
 
 /// Protocol mark (`IFA_PROTO`) on the addresses that lvsmesh adds: ASCII `L`. Linux 5.18 and later store and report it,
 /// and older kernels ignore it. `rt_addrprotos(5)` reserves only 0 to 3 for the kernel.
@@ -201,17 +203,14 @@ pub trait Kernel: Send {
     ) -> impl Future<Output = Result<Option<Table>, KernelError>> + Send;
 
     /// Whether a program other than the agent has a VRRP socket.
-    #[doc(hidden)]
     fn has_other_vrrp_daemon(&mut self) -> impl Future<Output = bool> + Send {
         async { false }
     }
 
     /// Starts to reset the UDP flows that began without the source NAT of `rules`. Their services must exist.
-    #[doc(hidden)]
     fn reset_untranslated_flows(&mut self, _rules: &ConntrackRules) {}
 
     /// Waits until one of these nftables tables may have been changed or deleted. Cancel safe.
-    #[doc(hidden)]
     fn nft_tables_changed(&mut self, _tables: &[&'static str]) -> impl Future<Output = ()> + Send {
         std::future::pending()
     }

@@ -154,5 +154,3 @@ pub(crate) fn link_message(name: &str) -> LinkMessage {
 fn ignore_eexist(outcome: Result<(), KernelError>) -> Result<(), KernelError> {
     outcome.or_else(|error| if error.errno() == Some(Errno::EEXIST) { Ok(()) } else { Err(error) })
 }
-
-pub use crate::released_paths::aliases::macvlan::*;

@@ -288,5 +288,3 @@ fn set_round_robin(priority: i32) -> Result<(), Errno> {
 fn set_default_scheduler(thread: Pid) -> Result<(), Errno> {
     set_scheduler(thread, libc::SCHED_OTHER, 0)
 }
-
-pub use crate::released_paths::aliases::raw::*;

@@ -110,7 +110,6 @@ impl SocketOwners {
 }
 
 /// Watches for other VRRP daemons on this machine. Searches the processes only when the VRRP sockets have changed.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct VrrpDaemons {
     sockets: BTreeSet<u64>,
@@ -200,8 +199,6 @@ fn find_socket_owners(inodes: &BTreeSet<u64>) -> BTreeMap<u64, Program> {
     }
     owners
 }
-
-pub use crate::released_paths::aliases::socket_listing::*;
 
 #[cfg(test)]
 mod tests {

@@ -100,7 +100,6 @@ impl PreparedAddress {
     }
 
     /// Like [`Self::with_label`], with any prefix length. The kernel treats each length as a separate IPv4 address.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_prefix(
         ifindex: u32,
@@ -155,7 +154,6 @@ impl PreparedAddress {
     }
 
     /// Returns the address with its prefix length.
-    #[doc(hidden)]
     #[must_use]
     pub fn network(&self) -> IpNet {
         self.address
@@ -222,7 +220,6 @@ impl RouteSocket {
     /// # Errors
     ///
     /// If the interface's addresses cannot be listed, and as for [`release`](Self::release).
-    #[doc(hidden)]
     pub fn release_prefixed(
         &mut self,
         ifindex: u32,

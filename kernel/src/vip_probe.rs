@@ -287,8 +287,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-pub use crate::released_paths::aliases::vip_probe::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -182,8 +182,6 @@ fn parse_preamble(preamble: &[u8; PREAMBLE_LEN]) -> (u32, u32, u64) {
     (read_u32(16), read_u32(20), read_be(&preamble[24..32]))
 }
 
-pub use crate::released_paths::aliases::backup::*;
-
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::command::{Apply, Candidate, Command};

@@ -25,5 +25,3 @@ pub(crate) use raft_log::{encode_legacy_snapshot, encode_snapshot_for_level};
 mod arbitrary;
 #[cfg(test)]
 use lvsmesh_core::model;
-
-pub use crate::released_paths::aliases::convert::*;

@@ -1,19 +1,10 @@
 //! The gRPC and on-disk formats of lvsmesh, their conversion to the types of `core` ([`convert`]), and the build
 //! [`version`].
-//!
-//! # Stability
-//!
-//! This crate is internal to lvsmesh; the supported API is gRPC (`docs/reference/grpc.md`). Released paths, signatures,
-//! fields and variants stay, but structs and enums may gain members. New items in an `internal` module may change.
 
 pub mod backup;
 pub mod convert;
 pub mod json;
-#[doc(hidden)]
-mod released_paths;
 pub mod version;
-
-pub use crate::released_paths::aliases::root::*;
 
 /// `lvsmesh.v1`: the public API.
 #[allow(

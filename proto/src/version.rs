@@ -5,12 +5,6 @@ use std::sync::OnceLock;
 use lvsmesh_core::version::UNDECLARED;
 use tonic::metadata::MetadataMap;
 
-// Constants of earlier releases. They have the commit only if `LVSMESH_COMMIT` was set for the build.
-#[doc(hidden)]
-pub const COMMIT: &str = env!("LVSMESH_COMMIT");
-#[doc(hidden)]
-pub const BUILD: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("LVSMESH_COMMIT"), ")");
-
 /// The commit and the version string that [`commit`] and [`build`] return.
 static BUILD_INFO: OnceLock<(&str, String)> = OnceLock::new();
 
@@ -23,13 +17,13 @@ pub fn set_commit(commit: &'static str) {
 /// Returns the commit that this binary was built from, such as `1a2b3c4`, or `unknown`.
 #[must_use]
 pub fn commit() -> &'static str {
-    BUILD_INFO.get().map_or(COMMIT, |(commit, _)| commit)
+    BUILD_INFO.get().map_or("unknown", |(commit, _)| commit)
 }
 
-/// Returns the version and commit, such as `0.3.0 (1a2b3c4)`.
+/// Returns the version and commit, such as `1.2.0 (1a2b3c4)`.
 #[must_use]
 pub fn build() -> &'static str {
-    BUILD_INFO.get().map_or(BUILD, |(_, build)| build)
+    BUILD_INFO.get().map_or(concat!(env!("CARGO_PKG_VERSION"), " (unknown)"), |(_, build)| build)
 }
 
 /// Metadata key for the client's feature level. It is metadata instead of a field so that every call has it. An older
@@ -47,5 +41,3 @@ pub fn client_level(metadata: &MetadataMap) -> u32 {
     let level = metadata.get(LEVEL_HEADER).and_then(|level| level.to_str().ok()?.parse().ok());
     level.unwrap_or(UNDECLARED).max(UNDECLARED)
 }
-
-pub use crate::released_paths::aliases::version::*;

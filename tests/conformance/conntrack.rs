@@ -5,9 +5,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use lvsmesh_core::model::{PortRange, Protocol};
+use lvsmesh_core::plan::CONNTRACK_TABLE;
 use lvsmesh_core::plan::ServiceKey;
-use lvsmesh_core::plan::internal::CONNTRACK_TABLE;
-use lvsmesh_core::plan::internal::{
+use lvsmesh_core::plan::{
     ConntrackAction, ConntrackRules, ObservedConntrack, Selector, SourceNatRule,
 };
 use lvsmesh_kernel::fake::FakeKernel;

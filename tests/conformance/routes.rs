@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use lvsmesh_core::model::VipRoute;
 use lvsmesh_core::plan::forwarding::Route;
+use lvsmesh_kernel::RouteEvents;
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::gateway::gateways;
-use lvsmesh_kernel::internal::RouteEvents;
 use lvsmesh_kernel::{Kernel as _, Linux, Scope, routing};
 
 use crate::namespace;

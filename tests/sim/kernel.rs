@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vip_engine::internal::HostAddress;
+use lvsmesh_core::vip_engine::HostAddress;
 
 use crate::world::{MS, Time};
 

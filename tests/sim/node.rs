@@ -14,7 +14,7 @@ use lvsmesh_core::lease::{Faults, Input, Lease, LeaseConfig, RaftView, Standing,
 use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vip_engine::internal::{Engine, Input as EngineInput, Link, PreviousRun};
+use lvsmesh_core::vip_engine::{Engine, Input as EngineInput, Link, PreviousRun};
 use lvsmesh_proto::convert::{self, DecodeError};
 
 use crate::kernel::Kernel;

@@ -32,10 +32,10 @@ use lvsmesh_agent::raft::node::{NodeEffect, NodeInput};
 use lvsmesh_agent::raft::storage::{Disk, StoreError};
 use lvsmesh_core::lease::{Adaptive, Faults, Input, Profile, Span, Timing};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_paths::internal::{Call, Offer};
+use lvsmesh_core::peer_paths::{Call, Offer};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vip_engine::internal::Input as EngineInput;
+use lvsmesh_core::vip_engine::Input as EngineInput;
 use lvsmesh_tests::split_brain::MARKER;
 use raft::eraftpb::Message;
 

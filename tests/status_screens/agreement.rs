@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_agent::metrics::internal::{cause_samples, director_samples, state_samples};
-use lvsmesh_agent::ui::internal::fleet_json;
-use lvsmesh_ctl::internal::{explain_first_vip, render_status, render_top};
+use lvsmesh_agent::metrics::{cause_samples, director_samples, state_samples};
+use lvsmesh_agent::ui::fleet_json;
+use lvsmesh_ctl::{explain_first_vip, render_status, render_top};
 use lvsmesh_tests::pair_status::{all_combinations, causes};
 
 #[test]

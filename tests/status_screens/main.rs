@@ -4,7 +4,7 @@ mod agreement;
 
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::peer_identity::Mismatch;
-use lvsmesh_ctl::internal::{render_node, render_status};
+use lvsmesh_ctl::{render_node, render_status};
 use lvsmesh_proto::v1::StatusResponse;
 use lvsmesh_tests::pair_status::{self, causes, screen_fault};
 

@@ -80,8 +80,7 @@ fn crates_depend_on_each_other_in_one_direction() {
     for (member, allowed) in [
         ("core", set(&[])),
         ("common", set(&["core"])),
-        // `common` is needed only for the paths of earlier releases.
-        ("proto", set(&["core", "common"])),
+        ("proto", set(&["core"])),
         ("kernel", set(&["core"])),
         ("interop", set(&["core", "common", "proto"])),
         ("agent", set(&["commit", "core", "common", "proto", "kernel"])),

@@ -11,7 +11,7 @@ use std::process::Command;
 
 use lvsmesh_agent::metrics::{self, Kind};
 use lvsmesh_core::doctor::Check;
-use lvsmesh_core::model::ipvs::internal::all_settings;
+use lvsmesh_core::model::ipvs::SETTINGS;
 
 use super::{read_files, relative_path, workspace_root};
 use markdown::{code_spans, fenced_blocks};
@@ -103,7 +103,7 @@ fn every_metric_is_in_the_reference() {
 
 #[test]
 fn every_sysctl_of_ipvs_is_in_the_reference() {
-    let settings = all_settings().map(|setting| {
+    let settings = SETTINGS.iter().map(|setting| {
         let recommended = setting.recommended.map_or_else(String::new, |value| value.to_string());
         format!(
             "`{}` {} to {}, {}, {recommended}",

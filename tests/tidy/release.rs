@@ -35,15 +35,3 @@ fn release_script_rejects_a_tag_that_differs_from_the_crate_version() {
         assert!(output.contains(&format!("invalid tag v0.0.1: expected v{VERSION}")), "{output}");
     }
 }
-
-#[test]
-fn each_crate_states_that_it_is_internal() {
-    for name in ["agent", "common", "core", "ctl", "interop", "kernel", "proto"] {
-        let text =
-            std::fs::read_to_string(super::workspace_root().join(name).join("src/lib.rs")).unwrap();
-        assert!(
-            text.contains("This crate is internal to lvsmesh; the supported API is gRPC"),
-            "{name}"
-        );
-    }
-}

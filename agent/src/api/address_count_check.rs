@@ -2,7 +2,7 @@
 
 use lvsmesh_core::model::{Document, Member, Vip};
 use lvsmesh_core::state::State;
-use lvsmesh_core::vip_engine::internal::{needs_egress_filter, slow_release_warning};
+use lvsmesh_core::vip_engine::{needs_egress_filter, slow_release_warning};
 
 use crate::fleet::handle::FleetHandle;
 

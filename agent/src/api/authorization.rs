@@ -72,9 +72,9 @@ pub struct Rpc {
     pub span: Option<&'static str>,
 }
 
-/// The access rule of every RPC, apart from those in `NEWER_RPCS`. Requests for unlisted RPCs are denied.
+/// The access rule of every RPC. Requests for unlisted RPCs are denied.
 #[rustfmt::skip]
-pub const RPCS: [Rpc; 74] = [
+pub const RPCS: [Rpc; 79] = [
     Rpc { path: "/lvsmesh.v1.Control/Apply",                   access: Role(Editor),        span: Some("api.apply") },
     Rpc { path: "/lvsmesh.v1.Control/ApplyOnTrial",            access: Role(Editor),        span: Some("api.apply_on_trial") },
     Rpc { path: "/lvsmesh.v1.Control/Plan",                    access: Role(Viewer),        span: Some("api.plan") },
@@ -149,21 +149,12 @@ pub const RPCS: [Rpc; 74] = [
     Rpc { path: "/grpc.health.v1.Health/Watch",                access: Role(Viewer),        span: None },
     Rpc { path: "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",      access: Role(Viewer), span: None },
     Rpc { path: "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", access: Role(Viewer), span: None },
-];
-
-/// Continues [`RPCS`], whose length is part of its released type.
-#[rustfmt::skip]
-const NEWER_RPCS: [Rpc; 5] = [
     Rpc { path: "/lvsmesh.v1.Control/DeclareNodeDown",         access: Role(Admin),         span: Some("api.node_down") },
     Rpc { path: "/lvsmesh.internal.v1.Peer/PreviewDetails",    access: Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/TryChange",         access: DirectorOrLeader,    span: None },
     Rpc { path: "/lvsmesh.v1.Control/RollBackPending",         access: Role(Editor),        span: Some("api.roll_back_pending") },
     Rpc { path: "/lvsmesh.internal.v1.Peer/LastChecks",        access: Member,              span: None },
 ];
-
-fn all_rpcs() -> impl Iterator<Item = Rpc> + Clone {
-    RPCS.into_iter().chain(NEWER_RPCS)
-}
 
 /// Plain HTTP/2 endpoints for Prometheus on the same port.
 const PROMETHEUS_ENDPOINTS: [Rpc; 2] = [
@@ -246,7 +237,8 @@ impl Authorization {
         view: &FleetView,
     ) -> Result<(Caller, Grant, Rpc), CallError> {
         let (path, certificate) = (call.path, call.certificate);
-        let rpc = all_rpcs()
+        let rpc = RPCS
+            .into_iter()
             .chain(PROMETHEUS_ENDPOINTS)
             .find(|rpc| rpc.path == path)
             .ok_or_else(|| CallError::NoSuchCall { path: path.to_owned() })?;
@@ -419,7 +411,7 @@ pub(super) fn permissions(role: OperatorRole, own_node: Option<&str>) -> Vec<v1:
             only: grant.and_then(|grant| grant.only).unwrap_or_default(),
         })
     };
-    all_rpcs().filter_map(permission).collect()
+    RPCS.into_iter().filter_map(permission).collect()
 }
 
 impl<S> Layer<S> for Authorization {
@@ -552,8 +544,6 @@ fn record_grpc_status<R>(response: &Response<R>) {
             .record("otel.status_code", "ERROR");
     }
 }
-
-pub use crate::released_paths::aliases::api_authorization::*;
 
 #[cfg(test)]
 mod tests;

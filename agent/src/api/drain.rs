@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use lvsmesh_core::command::{Command, Drain, Place};
 use lvsmesh_core::document::dh_zero_weight_warning;
 use lvsmesh_core::kernel_planner;
-use lvsmesh_core::kernel_planner::internal::UndrainOutlook;
+use lvsmesh_core::kernel_planner::UndrainOutlook;
 use lvsmesh_core::model::RealServer;
 use lvsmesh_core::model::{Connections, Member, Scheduler};
 use lvsmesh_core::state::State;

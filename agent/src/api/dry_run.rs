@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_core::change_preview::{ProjectedState, dropped_connections, preview_ops};
 use lvsmesh_core::command::Command;
-use lvsmesh_core::kernel_planner::internal::{Holdings, plan_node_holding};
+use lvsmesh_core::kernel_planner::{Holdings, plan_node_holding};
 use lvsmesh_core::model::{Member, SetName};
 use lvsmesh_core::plan::NodePlan;
 use lvsmesh_core::plan::{Counters, Observed, Op, ServiceKey};

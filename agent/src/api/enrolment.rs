@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::command::{Candidate, Command, Enrol, Rejection};
-use lvsmesh_core::document::internal::sync_loop;
+use lvsmesh_core::document::sync_loop;
 use lvsmesh_core::model::{Document, NodeId, Role};
 use lvsmesh_core::pki::join_tokens::{Bearer, TokenRefusal};
 use lvsmesh_kernel::chain;

@@ -7,7 +7,7 @@ use lvsmesh_core::failover::{FleetView, MoveStep};
 use lvsmesh_core::membership::missing_vote_reason;
 use lvsmesh_core::model::{Member, NodeId, SetName};
 use lvsmesh_core::state::State;
-use lvsmesh_core::vip_engine::internal::MoveError;
+use lvsmesh_core::vip_engine::MoveError;
 use lvsmesh_proto::v1::{FailoverRequest, FailoverResponse};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;

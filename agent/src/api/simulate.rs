@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::change_preview::internal::simulate_failures;
+use lvsmesh_core::change_preview::simulate_failures;
 use lvsmesh_core::command::Announcement;
 use lvsmesh_core::failover::Loss;
 use lvsmesh_core::model::NodeId;

@@ -1,7 +1,7 @@
 //! `lvsctl upgrade status` and `lvsctl upgrade finalize`.
 
 use lvsmesh_core::document::feature_level::Need;
-use lvsmesh_core::kernel_planner::internal::connection_expiry_warnings;
+use lvsmesh_core::kernel_planner::connection_expiry_warnings;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::version::{Feature, LEVEL};
 use lvsmesh_proto::v1;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::doctor::internal::UnmanagedServers;
+use lvsmesh_core::doctor::UnmanagedServers;
 use lvsmesh_core::model::{Document, NodeId, Vip};
 use lvsmesh_core::state::State;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use lvsmesh_common::internal::scripts::{interpreted_file, is_shell};
+use lvsmesh_common::scripts::{interpreted_file, is_shell};
 
 use super::errors::{CommandError, ValueError};
 use super::toml_reader::{Section, parse_string};

@@ -7,9 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lvsmesh_core::director_ranking::Criterion;
-use lvsmesh_core::failover::internal::{
-    Controllers, Inquiries, Inquiry, ItemInquiries, PeerSenders,
-};
+use lvsmesh_core::failover::{Controllers, Inquiries, Inquiry, ItemInquiries, PeerSenders};
 use lvsmesh_core::failover::{FleetView, Hold, Local, Move, NodeView, Posture, Reports, TICK};
 use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::State;
@@ -31,8 +29,6 @@ use crate::fleet::reports::fitness_report::{
 };
 use crate::fleet::reports::fleet_view::{hold_state, node_ids, node_view};
 use crate::lease::{LeaseCommand, Tenure};
-
-pub use crate::released_paths::aliases::controllers_director_ranking::*;
 
 /// Below cluster version 5: interval at which a holder without faults polls the other voters' status.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

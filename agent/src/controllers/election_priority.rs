@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use lvsmesh_core::failover::internal::SetConfig;
+use lvsmesh_core::failover::SetConfig;
 use lvsmesh_core::failover::{is_drained, policy};
 use lvsmesh_core::kernel_planner::{Interfaces, election_rank};
 use lvsmesh_core::lease::{Input, Standing};
@@ -17,7 +17,6 @@ use lvsmesh_core::vrrp::hand_back_requests::HandBackRequests;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use self::internal::unleased_holder_priority;
 use crate::fleet::sets::held_sets::groups_allowed_on;
 use crate::lease::{LeaseCommand, LeaseHandle, LeaseInputs, LeaseStatus, WithoutQuorum};
 use crate::raft::{RaftHandle, RaftStatus};
@@ -177,16 +176,13 @@ pub fn priority(standing: Standing) -> i64 {
     }
 }
 
-/// Items for the simulator. Unlike the rest, they can change in any version.
-pub mod internal {
-    /// Returns the Raft election priority of a node that holds the VIPs without a lease.
-    ///
-    /// When a split heals, either a vote request or an advert crosses first. Both must choose the same holder, or
-    /// each would give way to the other.
-    #[must_use]
-    pub fn unleased_holder_priority(advert_priority: u8) -> i64 {
-        super::UNLEASED_HOLDER_PRIORITY + i64::from(advert_priority)
-    }
+/// Returns the Raft election priority of a node that holds the VIPs without a lease.
+///
+/// When a split heals, either a vote request or an advert crosses first. Both must choose the same holder, or
+/// each would give way to the other.
+#[must_use]
+pub fn unleased_holder_priority(advert_priority: u8) -> i64 {
+    UNLEASED_HOLDER_PRIORITY + i64::from(advert_priority)
 }
 
 fn election_settings(

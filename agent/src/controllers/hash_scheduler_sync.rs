@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lvsmesh_core::kernel_planner::internal::vip_group_of;
+use lvsmesh_core::kernel_planner::vip_group_of;
 use lvsmesh_core::model::{Member, SetName};
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::plan::hash_schedulers::{order_digest, servers_to_reinsert};
@@ -266,8 +266,6 @@ async fn read_kernel_orders(
     }
     Ok(orders)
 }
-
-pub use crate::released_paths::aliases::controllers_hash_scheduler_sync::*;
 
 #[cfg(test)]
 mod tests {

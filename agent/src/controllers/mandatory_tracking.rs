@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::failover::TICK;
-use lvsmesh_core::kernel_planner::internal::{BlockedVips, Exclusion, blocked_vips};
+use lvsmesh_core::kernel_planner::{BlockedVips, Exclusion, blocked_vips};
 use lvsmesh_core::model::{Document, NodeId, SetName, Vip};
 use lvsmesh_core::vrrp::Master;
 use lvsmesh_kernel::clock::raw_now;
-use lvsmesh_kernel::internal::{EXCLUSION_TABLE, TableWatch};
 use lvsmesh_kernel::socket_listing::VrrpDaemons;
+use lvsmesh_kernel::{EXCLUSION_TABLE, TableWatch};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;

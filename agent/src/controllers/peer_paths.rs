@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_paths::internal::{
+use lvsmesh_core::peer_paths::{
     Call, Config as PathConfig, KnownSpare, Offer, PROBE_INTERVAL, PeerPaths, VerifiedSpare,
 };
 use lvsmesh_core::state::State;

@@ -4,7 +4,7 @@
 //! neighbour discovery, and publishes whether any of them responds. [`Uplink`] decides that, and
 //! [`lvsmesh_core::director_ranking`] compares the results between directors.
 //!
-//! [`Uplink`]: lvsmesh_core::failover::internal::Uplink
+//! [`Uplink`]: lvsmesh_core::failover::Uplink
 
 mod gateways;
 mod own_senders;
@@ -18,7 +18,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::failover::internal::{Inquiries, Inquiry, PROBE_INTERVAL};
+use lvsmesh_core::failover::{Inquiries, Inquiry, PROBE_INTERVAL};
 use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::{NoQuorum, NodeId, Vip};
 use lvsmesh_core::notify::hooks::Claim;
@@ -36,8 +36,6 @@ use gateways::NextHops;
 use probe::Probe;
 use reception::ReceiveMonitor;
 use segment::{Members, Segment};
-
-pub use crate::released_paths::aliases::controllers_uplinks::*;
 
 /// Interval at which the probe targets are recomputed from routes and addresses.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);

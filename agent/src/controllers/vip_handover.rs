@@ -565,8 +565,6 @@ async fn query_tenure_epoch(fleet: &FleetHandle, member: &Member) -> Option<u64>
         .map(|response| response.epoch)
 }
 
-pub use crate::released_paths::aliases::controllers_vip_handover::*;
-
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::events::Kind;

@@ -14,9 +14,9 @@ use lvsmesh_core::lease::Message;
 use lvsmesh_core::lease::wire::{MAX_LEN, RelinquishSender};
 use lvsmesh_core::plan::{Action, ServiceKey, TableAction};
 use lvsmesh_core::time::{Mono, nanos};
+use lvsmesh_kernel::bind_with_priority;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::egress_filter::Program;
-use lvsmesh_kernel::internal::bind_with_priority;
 use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use lvsmesh_kernel::raw::{
     VrrpSocket, VrrpSocketV6, lock_memory, set_highest_nice_priority, set_real_time_priority,

@@ -13,7 +13,7 @@ use lvsmesh_core::data_path::{
 use lvsmesh_core::model::Forwarding;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::interface::next_hop;
-use lvsmesh_kernel::internal::send_syn;
+use lvsmesh_kernel::send_syn;
 use lvsmesh_kernel::vip_probe::ProbeChannels;
 use lvsmesh_proto::internal::status::HopResult;
 use lvsmesh_proto::v1;

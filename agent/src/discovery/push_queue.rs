@@ -78,8 +78,6 @@ impl Drop for PushClient {
     }
 }
 
-pub use crate::released_paths::aliases::discovery_push_queue::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

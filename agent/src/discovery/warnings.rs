@@ -76,8 +76,6 @@ impl SourceWarnings {
     }
 }
 
-pub use crate::released_paths::aliases::discovery_warnings::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -13,7 +13,7 @@ use lvsmesh_core::doctor::modules::{IPVS, needed};
 use lvsmesh_core::doctor::network::Foreign;
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, Severity};
 use lvsmesh_core::document::STRICT_TWO_VOTER_WARNING;
-use lvsmesh_core::kernel_planner::internal::{Holdings, plan_node_holding};
+use lvsmesh_core::kernel_planner::{Holdings, plan_node_holding};
 use lvsmesh_core::model::{Member, NoQuorum};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::icmp_echo::EchoSocket;
@@ -101,14 +101,14 @@ impl Doctor {
         let mut findings = doctor::examine(&machine, &purpose);
         findings.extend(report.obstacles);
         if purpose.is_director() {
-            findings.extend(doctor::internal::check_leftovers(&state));
+            findings.extend(doctor::check_leftovers(&state));
             findings.extend(director_differences(&state, &directors));
             let notes = no_standby_notes(&state).into_iter();
             findings.extend(
                 notes.filter(|(name, _)| *name == self.fleet.identity.name).map(|(_, it)| it),
             );
             findings.extend(ipvs_table_finding(&state).await);
-            let certificates = doctor::internal::LongLivedCertificate::all(&state);
+            let certificates = doctor::LongLivedCertificate::all(&state);
             findings.extend(certificates.iter().filter_map(|it| it.finding(now_unix_ms())));
             let state = Arc::clone(&state);
             let examine =
@@ -177,7 +177,7 @@ impl Doctor {
             (Arc::clone(&self.config), Arc::clone(state), self.fleet.identity.id);
         let examine = move || {
             let interfaces = own_interfaces(&config, state.declared_document());
-            Some(doctor::internal::check_addressing(&state, state.member(id)?, &interfaces))
+            Some(doctor::check_addressing(&state, state.member(id)?, &interfaces))
         };
         tokio::task::spawn_blocking(examine).await.ok().flatten().unwrap_or_default()
     }
@@ -242,7 +242,7 @@ impl Doctor {
             findings.push(Finding::warning(
                 Check::Vip,
                 format!("vips/{group}: {conflict}"),
-                doctor::internal::STRANGER_REMEDY,
+                doctor::STRANGER_REMEDY,
             ));
         }
         let remedy = "free the port, or change it in agent.toml; the agent retries every second";
@@ -465,7 +465,7 @@ fn foreign_routers(state: &State, lease_status: &LeaseStatus) -> Vec<Foreign> {
                 source: foreign.source,
                 priority: foreign.priority,
                 misfit: foreign.misfit.clone(),
-                former_member_hint: doctor::internal::former_member_hint(
+                former_member_hint: doctor::former_member_hint(
                     state,
                     foreign.source,
                     foreign.is_agent,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lvsmesh_core::doctor::Finding;
-use lvsmesh_core::doctor::internal::check_large_packets;
+use lvsmesh_core::doctor::check_large_packets;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::PingRequest;

@@ -65,5 +65,3 @@ impl Drop for ClearOnDrop {
         self.0.retain(|_| false);
     }
 }
-
-pub use crate::released_paths::aliases::external_clients_delivery_failures::*;

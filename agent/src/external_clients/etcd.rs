@@ -209,8 +209,6 @@ fn parse_response<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ClientError> {
     serde_json::from_slice(bytes).map_err(|error| ClientError::invalid("response from etcd", error))
 }
 
-pub use crate::released_paths::aliases::external_clients_etcd::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

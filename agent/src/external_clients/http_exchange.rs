@@ -191,8 +191,6 @@ pub fn percent_encode(text: &str) -> String {
     })
 }
 
-pub use crate::released_paths::aliases::external_clients_http_exchange::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -262,8 +262,6 @@ fn config_with_roots(roots: RootCertStore) -> ClientConfig {
     config
 }
 
-pub use crate::released_paths::aliases::external_clients_tls::*;
-
 #[cfg(test)]
 mod tests {
     use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};

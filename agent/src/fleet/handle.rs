@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::events::Event;
-use lvsmesh_core::failover::internal::SetReport;
+use lvsmesh_core::failover::SetReport;
 use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;
@@ -37,7 +37,6 @@ pub trait LocalStatus: Debug + Send + Sync {
         BTreeMap::new()
     }
     /// Returns the result of the unweighted tracked items for any failover set, also one that does not exist yet.
-    #[doc(hidden)]
     fn tracked_result(&self, _set: &SetName) -> Programs {
         Programs::Unknown
     }

@@ -111,5 +111,3 @@ fn parse_request(fleet: &str, request: ProbeRequest) -> Result<(Check, RealServe
 fn invalid_pool_error(reason: String) -> CallError {
     CallError::Field { field: "pool", reason }
 }
-
-pub use crate::released_paths::aliases::health_probe_server::*;

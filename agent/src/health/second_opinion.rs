@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use lvsmesh_core::health_probes::internal::passes_on_timeout;
+use lvsmesh_core::health_probes::passes_on_timeout;
 use lvsmesh_core::health_probes::{Query, SecondOpinion};
 use lvsmesh_core::model::Check;
 use lvsmesh_proto::internal::v1::SecondOpinionRequest;

@@ -340,5 +340,3 @@ impl ItemMonitor<'_> {
         }
     }
 }
-
-pub use crate::released_paths::aliases::health_track::*;

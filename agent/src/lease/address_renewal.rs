@@ -12,7 +12,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use lvsmesh_core::vip_engine::internal::FENCED_LIFETIME;
+use lvsmesh_core::vip_engine::FENCED_LIFETIME;
 use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 

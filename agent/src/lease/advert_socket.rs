@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::vip_engine::internal::ReceivedAdvert;
+use lvsmesh_core::vip_engine::ReceivedAdvert;
 use lvsmesh_core::vrrp::Advert;
 use lvsmesh_kernel::raw::{Received, VrrpSocket, VrrpSocketV6};
 use lvsmesh_kernel::{Errno, chain};

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::sync::mpsc;
 
 use lvsmesh_core::failover::Posture;
-use lvsmesh_core::failover::internal::{PeerSenders, SetConfig};
+use lvsmesh_core::failover::{PeerSenders, SetConfig};
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::{NodeId, SetName, Vip};
 use lvsmesh_core::packet::arp::Mac;
-use lvsmesh_core::peer_paths::internal::{Probe, VerifiedSpare};
+use lvsmesh_core::peer_paths::{Probe, VerifiedSpare};
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vip_engine::internal::MoveError;
+use lvsmesh_core::vip_engine::MoveError;
 use lvsmesh_core::vrrp::hand_back_requests::HandBacks;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -79,21 +79,16 @@ pub enum LeaseCommand {
     /// A silent director answers again on the segments of the named VIP groups.
     SegmentRepaired(BTreeSet<String>),
     /// The named interface has another MAC address or switch port, so a holder announces its VIPs again.
-    #[doc(hidden)]
     LinkMoved(String),
     /// Whether another VRRP daemon runs on this machine.
     LocalVrrpDaemon(bool),
     /// The VIP groups whose IPVS services are left to such a daemon.
-    #[doc(hidden)]
     FoundGroups(BTreeSet<String>),
     /// The claimed groups whose routes and rules are installed or refused.
-    #[doc(hidden)]
     RoutesInstalled(BTreeSet<String>),
     /// Like [`Self::Vips`], with the groups that this change hands back to another router.
-    #[doc(hidden)]
     VipsWithHandBacks(Vec<Vip>, HandBacks),
     /// The addresses of the groups on trial, which must not become the source of an advert or a probe.
-    #[doc(hidden)]
     TrialVips(BTreeSet<IpAddr>),
     /// The IPVS table is programmed for this tenure of a failover set.
     SetTableReady { set: SetName, epoch: u64 },

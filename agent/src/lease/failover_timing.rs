@@ -5,7 +5,7 @@
 use lvsmesh_core::lease::Loss;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vip_engine::internal::{Event, GroupEffect, HolderSign};
+use lvsmesh_core::vip_engine::{Event, GroupEffect, HolderSign};
 
 /// The timestamps of one failover to this node, in chronological order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

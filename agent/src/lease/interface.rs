@@ -10,10 +10,10 @@ use lvsmesh_core::model::{Peers, Vip};
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::plan::Sysctl;
 use lvsmesh_core::plan::forwarding::DUMMY;
-use lvsmesh_core::vip_engine::internal::{Link, prefix_candidates};
+use lvsmesh_core::vip_engine::{Link, prefix_candidates};
 use lvsmesh_kernel::gateway::gateways;
 use lvsmesh_kernel::interface::{self, look_up};
-use lvsmesh_kernel::internal::machine_addresses;
+use lvsmesh_kernel::machine_addresses;
 use lvsmesh_kernel::sysctl;
 use nix::errno::Errno;
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use lvsmesh_core::vip_engine::internal::remove_overlapping;
+use lvsmesh_core::vip_engine::remove_overlapping;
 use lvsmesh_kernel::{KernelError, chain, sysctl};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

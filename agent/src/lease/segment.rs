@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use lvsmesh_core::model::{Attach, Vip};
 use lvsmesh_core::packet::arp::{self, Mac};
 use lvsmesh_core::packet::ndp;
-use lvsmesh_core::vip_engine::internal::AddressClaim;
+use lvsmesh_core::vip_engine::AddressClaim;
 use lvsmesh_kernel::raw::{FrameListener, FrameSender, LinkTarget};
 use lvsmesh_kernel::{Errno, KernelError, chain};
 use nix::sys::socket::{getsockopt, setsockopt, sockopt};

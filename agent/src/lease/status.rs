@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use lvsmesh_core::failover::Rival;
-use lvsmesh_core::failover::internal::SenderId;
+use lvsmesh_core::failover::SenderId;
 use lvsmesh_core::model::SetName;
 use lvsmesh_core::notify::hooks::Claim;
-use lvsmesh_core::vip_engine::internal::SetStatus;
-pub use lvsmesh_core::vip_engine::internal::Tenure;
+use lvsmesh_core::vip_engine::SetStatus;
+pub use lvsmesh_core::vip_engine::Tenure;
 use lvsmesh_core::vrrp::Master;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 

@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use lvsmesh_core::lease;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vip_engine::internal::Input;
+use lvsmesh_core::vip_engine::Input;
 use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use tokio::sync::watch;
 

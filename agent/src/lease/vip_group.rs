@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::vip_engine::internal::{GroupEffect, GroupId};
+use lvsmesh_core::vip_engine::{GroupEffect, GroupId};
 use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 
 pub(super) use self::context::GroupContext;

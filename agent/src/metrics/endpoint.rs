@@ -257,8 +257,6 @@ fn encode_counter_with_exemplar(
     counter.encode(metric)
 }
 
-pub use crate::released_paths::aliases::metrics_endpoint::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use lvsmesh_core::command::SourceStatus;
-use lvsmesh_core::doctor::internal::LongLivedCertificate;
+use lvsmesh_core::doctor::LongLivedCertificate;
 use lvsmesh_core::failover::Hold;
-use lvsmesh_core::kernel_planner::internal::discovery_pause;
+use lvsmesh_core::kernel_planner::discovery_pause;
 use lvsmesh_core::kernel_planner::{explain, sorry_pool_activity};
 use lvsmesh_core::model::{Discovery, Pool, PoolSource, SetName};
 use lvsmesh_core::service_health::{Facts, Level};

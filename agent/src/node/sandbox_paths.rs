@@ -32,8 +32,6 @@ fn find_hiding_setting<'a>(mounts: &'a str, path: &Path) -> Option<(&'a str, &'s
     })
 }
 
-pub use crate::released_paths::aliases::node_sandbox_paths::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_paths::internal::KnownSpare;
+use lvsmesh_core::peer_paths::KnownSpare;
 use lvsmesh_kernel::runtime_state_file::boot_id;
 use serde::{Deserialize, Serialize};
 

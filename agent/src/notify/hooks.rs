@@ -17,7 +17,7 @@ use lvsmesh_core::kernel_planner;
 use lvsmesh_core::notify::hooks::{
     NotifiedGroups, NotifiedQuorums, NotifiedRealServers, NotifyState, keepalived_service_name,
 };
-use lvsmesh_core::notify::internal::{notices_at_stop, start_as_down};
+use lvsmesh_core::notify::{notices_at_stop, start_as_down};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -328,5 +328,3 @@ async fn run_command(
     let status = status.map_err(|error| error.to_string())?;
     if status.success() { Ok(()) } else { Err(status.to_string()) }
 }
-
-pub use crate::released_paths::aliases::notify_hooks::*;

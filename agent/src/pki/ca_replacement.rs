@@ -98,5 +98,3 @@ pub(crate) fn rotation_status(state: &State, answers: &NodeResponses) -> Option<
         begun_unix_ms: rotation.unix_ms,
     })
 }
-
-pub use crate::released_paths::aliases::pki_ca_replacement::*;

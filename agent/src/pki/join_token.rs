@@ -121,8 +121,6 @@ fn decode_base32<const N: usize>(text: &str) -> Result<[u8; N], InvalidToken> {
     bytes.try_into().map_err(|_| InvalidToken)
 }
 
-pub use crate::released_paths::aliases::pki_join_token::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

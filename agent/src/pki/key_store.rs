@@ -276,8 +276,6 @@ fn read_if_exists(path: &Path) -> Result<Option<String>, KeysError> {
     }
 }
 
-pub use crate::released_paths::aliases::pki_key_store::*;
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;

@@ -103,8 +103,6 @@ impl LeaseKeyring {
     }
 }
 
-pub use crate::released_paths::aliases::pki_lease_keyring::*;
-
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::model::NodeId;

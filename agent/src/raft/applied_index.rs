@@ -79,8 +79,6 @@ fn parse_record(text: &str, owner: &str) -> Option<(u64, u64)> {
     (format_record(owner, index, term) == text).then_some((index, term))
 }
 
-pub use crate::released_paths::aliases::raft_applied_index::*;
-
 #[cfg(test)]
 mod tests {
     use std::fs;

@@ -100,5 +100,3 @@ fn bootstrap_with_state<S: LogStore>(
     meta.set_conf_state(ConfState { voters: vec![FIRST_NODE.0], ..ConfState::default() });
     store.install(FIRST_NODE, Some(&snapshot))
 }
-
-pub use crate::released_paths::aliases::raft_initial_log::*;

@@ -66,10 +66,8 @@ pub struct RaftStatus {
     /// Directors whose consent this sole voter needs before it campaigns.
     pub awaited: BTreeSet<NodeId>,
     /// The partner that an admin has declared down, until it knows of its demotion.
-    #[doc(hidden)]
     pub declared_down: Option<NodeId>,
     /// Whether that partner has led alone too, so that the two logs cannot be merged.
-    #[doc(hidden)]
     pub is_forked: bool,
 }
 

@@ -53,7 +53,6 @@ pub struct Batch {
     /// The configuration as of `applied`.
     pub conf_state: Option<ConfState>,
     /// Stores or, with `Some(None)`, deletes the declaration that the partner is down.
-    #[doc(hidden)]
     pub declaration: Option<Option<Declaration>>,
 }
 
@@ -72,7 +71,6 @@ pub trait LogStore: Storage {
     fn applied(&self) -> u64;
 
     /// Returns the stored declaration that the partner is down.
-    #[doc(hidden)]
     fn declaration(&self) -> Option<Declaration> {
         None
     }
@@ -196,5 +194,3 @@ impl StoreError {
         }
     }
 }
-
-pub use crate::released_paths::aliases::raft_storage::*;

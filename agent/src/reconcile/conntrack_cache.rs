@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::plan::Observed;
-use lvsmesh_core::plan::internal::ObservedConntrack;
+use lvsmesh_core::plan::ObservedConntrack;
 use lvsmesh_kernel::{Kernel, KernelError, Scope};
 
 /// Minimum interval between drift checks of the table.

@@ -1,7 +1,7 @@
 //! Executes a plan's operations in batches.
 
 use lvsmesh_core::doctor::{Check, Finding};
-use lvsmesh_core::plan::internal::ConntrackAction;
+use lvsmesh_core::plan::ConntrackAction;
 use lvsmesh_core::plan::{
     Action, Failed, GlobalsAction, HostAction, MarksAction, Op, PathAction, TableAction, batches,
 };

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use lvsmesh_kernel::RouteEvents;
 use lvsmesh_kernel::address::{Addresses, Event, Events, Link};
-use lvsmesh_kernel::internal::RouteEvents;
 use lvsmesh_kernel::{KernelError, chain};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;

@@ -12,15 +12,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::doctor::{Check, Finding};
-use lvsmesh_core::kernel_planner::internal::{
+use lvsmesh_core::kernel_planner::{Change, IncrementalPlanner, Interfaces};
+use lvsmesh_core::kernel_planner::{
     Holdings, node_needs_table, paused_sync_warning, undeclared_address_faults,
 };
-use lvsmesh_core::kernel_planner::{Change, IncrementalPlanner, Interfaces};
 use lvsmesh_core::model::{Member, NodeId, Vip, text};
+use lvsmesh_core::plan::CONNTRACK_TABLE;
+use lvsmesh_core::plan::ConntrackAction;
 use lvsmesh_core::plan::firewall_marks::TABLE as MARK_TABLE;
 use lvsmesh_core::plan::hash_schedulers::RestingWeights;
-use lvsmesh_core::plan::internal::CONNTRACK_TABLE;
-use lvsmesh_core::plan::internal::ConntrackAction;
 use lvsmesh_core::plan::{
     Action, Destination, Extent, NodePlan, Observed, Op, Owned, Plan, ServiceKey, TableAction,
     arp_fault, diff_within, real_server_fault,

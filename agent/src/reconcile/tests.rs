@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::kernel_planner::internal::Holdings;
+use lvsmesh_core::kernel_planner::Holdings;
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::{Attach, Document, NodeId, Protocol, Scheduler, SetName};
 use lvsmesh_core::plan::{Address, Owned, ServiceKey, ServiceSpec, Sysctl, VirtualService};

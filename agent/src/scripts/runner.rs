@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use lvsmesh_common::internal::scripts::{ConfiguredScript, check_protected};
+use lvsmesh_common::scripts::{ConfiguredScript, check_protected};
 use lvsmesh_kernel::chain;
 use nix::unistd::geteuid;
 use sd_notify::NotifyState;

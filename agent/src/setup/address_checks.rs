@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lvsmesh_core::doctor::internal::missing_addresses;
+use lvsmesh_core::doctor::missing_addresses;
 use lvsmesh_core::model::{Document, Member};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

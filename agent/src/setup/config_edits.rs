@@ -4,7 +4,7 @@ use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use lvsmesh_core::doctor::internal::missing_addresses;
+use lvsmesh_core::doctor::missing_addresses;
 use lvsmesh_core::model::Document;
 use lvsmesh_kernel::chain;
 use toml_edit::{DocumentMut, Item, Table, TomlError, Value};

@@ -7,10 +7,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::SystemTime;
 
-use lvsmesh_core::doctor::internal::{check_addressing, lost_address_findings};
 use lvsmesh_core::doctor::ports::Obstacle;
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, modules};
-use lvsmesh_core::kernel_planner::internal::{Holdings, plan_node_holding};
+use lvsmesh_core::doctor::{check_addressing, lost_address_findings};
+use lvsmesh_core::kernel_planner::{Holdings, plan_node_holding};
 use lvsmesh_core::model::Document;
 use lvsmesh_kernel::chain;
 

@@ -380,8 +380,6 @@ fn host_name() -> Result<String, MachineError> {
     Ok(name.split('.').next().unwrap_or_default().to_owned())
 }
 
-pub use crate::released_paths::aliases::setup_machine_config::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,7 +5,6 @@ use crate::health::track::process::find_matching;
 
 /// Covers the whole file, since an item may be left from an earlier attempt. It refuses nothing, because the program
 /// may be started later.
-#[doc(hidden)]
 pub fn warn_of_missing_processes(config: &Config) {
     for (name, item) in &config.track.items {
         let Target::Process(process) = &item.target else { continue };

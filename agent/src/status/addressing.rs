@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::doctor::internal::{UnmanagedServers, lost_address_findings, missing_addresses};
+use lvsmesh_core::doctor::{UnmanagedServers, lost_address_findings, missing_addresses};
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;

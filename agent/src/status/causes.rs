@@ -9,7 +9,7 @@ use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::failover::{Outage, policy};
 use lvsmesh_core::membership::MAX_VOTING_DIRECTORS;
 use lvsmesh_core::model::{NodeId, SetName};
-use lvsmesh_core::released_text::internal::{PeerError, UNKNOWN_CA};
+use lvsmesh_core::released_text::{PeerError, UNKNOWN_CA};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::{DirectorState, Severity, TrackResult};

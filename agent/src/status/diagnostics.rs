@@ -40,5 +40,3 @@ impl fmt::Debug for Diagnostics {
         f.debug_struct("Portrait").field("started", &self.started).finish_non_exhaustive()
     }
 }
-
-pub use crate::released_paths::aliases::status_diagnostics::*;

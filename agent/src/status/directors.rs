@@ -6,7 +6,7 @@ use lvsmesh_core::change_preview::no_standby_notes;
 use lvsmesh_core::director_ranking::Criterion;
 use lvsmesh_core::failover::{FleetView, Loss};
 use lvsmesh_core::health_probes::HealthView;
-use lvsmesh_core::kernel_planner::internal::set_directors;
+use lvsmesh_core::kernel_planner::set_directors;
 use lvsmesh_core::model::{Member, SetName, text};
 use lvsmesh_core::service_health::{Facts, Reason};
 use lvsmesh_core::state::State;

@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::command::Command;
 use lvsmesh_core::director_ranking::{Fitness, Programs};
-use lvsmesh_core::failover::internal::SetReport;
+use lvsmesh_core::failover::SetReport;
 use lvsmesh_core::failover::is_drained;
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::kernel_planner::Interfaces;

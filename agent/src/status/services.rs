@@ -1,7 +1,7 @@
 //! Status and warnings of services and their real servers.
 
 use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
-use lvsmesh_core::model::internal::PoolIndex;
+use lvsmesh_core::model::PoolIndex;
 use lvsmesh_core::service_health::{Facts, Level, Reason};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::{RealServerState, Severity};

@@ -212,8 +212,6 @@ impl SpanProcessor for TraceBuffer {
     }
 }
 
-pub use crate::released_paths::aliases::telemetry_trace_buffer::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -98,8 +98,6 @@ fn has_signed(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>
         && certificate.verify_signature(Some(authority.public_key())).is_ok()
 }
 
-pub use crate::released_paths::aliases::tls_certificate_info::*;
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

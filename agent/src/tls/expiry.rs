@@ -142,8 +142,6 @@ fn format_rough_duration(seconds: u64) -> String {
     format!("{count} {unit}{}", if count == 1 { "" } else { "s" })
 }
 
-pub use crate::released_paths::aliases::tls_expiry::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

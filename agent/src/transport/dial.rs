@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use lvsmesh_core::peer_paths::internal::VerifiedSpare;
-use lvsmesh_core::released_text::internal::UNKNOWN_CA;
+use lvsmesh_core::peer_paths::VerifiedSpare;
+use lvsmesh_core::released_text::UNKNOWN_CA;
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
 use tokio::net::TcpStream;
@@ -211,5 +211,3 @@ pub async fn connect_tls(
     let tls = TlsConnector::from(config).connect(name, tcp);
     timeout(step_timeout, tls).await.map_err(timeout_error("the TLS handshake"))?
 }
-
-pub use crate::released_paths::aliases::transport_dial::*;

@@ -127,8 +127,6 @@ fn is_per_connection_error(error: &io::Error) -> bool {
     )
 }
 
-pub use crate::released_paths::aliases::transport_incoming_connections::*;
-
 #[cfg(test)]
 mod tests {
     use std::pin::pin;

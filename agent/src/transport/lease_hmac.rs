@@ -7,8 +7,8 @@ use hmac::{Hmac, Mac as _};
 use lvsmesh_core::lease::Message;
 use lvsmesh_core::lease::wire::{self, AUTHENTICATOR_LEN, Header, MAX_LEN};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_paths::internal::Probe;
-use lvsmesh_core::vip_engine::internal::Heartbeat;
+use lvsmesh_core::peer_paths::Probe;
+use lvsmesh_core::vip_engine::Heartbeat;
 use sha2::Sha256;
 
 /// Prefix of a probe datagram. No lease message starts with it.

@@ -58,8 +58,6 @@ pub(super) fn source_key(address: IpAddr) -> IpAddr {
     }
 }
 
-pub use crate::released_paths::aliases::transport_rate_limit::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -219,8 +219,6 @@ fn generate_self_signed(
         .map_err(|reason| CertificateError::Unusable { path: files.cert.clone(), reason })
 }
 
-pub use crate::released_paths::aliases::ui_certificate::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -171,8 +171,6 @@ impl Sessions {
     }
 }
 
-pub use crate::released_paths::aliases::ui_sessions::*;
-
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::command::Command;

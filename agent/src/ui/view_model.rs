@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::command::RevisionSummary;
 use lvsmesh_core::events::Event;
+use lvsmesh_core::model::PoolIndex;
 use lvsmesh_core::model::SetName;
-use lvsmesh_core::model::internal::PoolIndex;
-use lvsmesh_core::released_text::internal::AuditedCommand;
+use lvsmesh_core::released_text::AuditedCommand;
 use lvsmesh_core::service_health::Level;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::DirectorState;

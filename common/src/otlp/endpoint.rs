@@ -12,7 +12,6 @@ pub enum Signal {
 
 impl Signal {
     /// Returns the signal's name as used in URLs, labels and messages.
-    #[doc(hidden)]
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use super::client_effects::{ClientEffect, Impact, LiveDirectors, by_name};
 use crate::director_ranking::Programs;
-use crate::doctor::internal::{OwnInterface, interface_of};
+use crate::doctor::{OwnInterface, interface_of};
 use crate::document::groups_by_scoped_address;
-use crate::kernel_planner::internal::{preferred_directors_in, set_directors};
+use crate::kernel_planner::{preferred_directors_in, set_directors};
 use crate::model::{Attach, Failback, NodeId, SetName, Vip};
 use crate::service_health::Reason;
 use crate::state::State;

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use super::successions::{Succession, successions};
 use super::{Findings, ProjectedState, Usage, addresses, keys, services};
 use crate::director_ranking::Programs;
-use crate::doctor::internal::OwnInterface;
+use crate::doctor::OwnInterface;
 use crate::document::changed_keys::{self, ChangedKeys};
 use crate::model::{Document, NodeId, SetName, Vip};
 use crate::state::State;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::client_effects::by_name;
 use super::services::ports;
-use crate::model::internal::PoolIndex;
+use crate::model::PoolIndex;
 use crate::model::{Forwarding, Pool, PoolSource, Protocol, RealServer, Service, Vip};
 use crate::state::State;
 

@@ -10,7 +10,7 @@ use super::trying::PathFinding;
 use super::usage::{Capacity, displaced_programs};
 use super::{Findings, ProjectedState};
 use crate::kernel_planner::{ServiceView, explain};
-use crate::model::internal::PoolIndex;
+use crate::model::PoolIndex;
 use crate::model::{Document, Listen, PortRange, Protocol, Service, Vip};
 use crate::service_health::{Facts, Reason, Verdict};
 use crate::state::State;

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::{Apply, Candidate, Command, HealthChange, Readiness};
 use crate::director_ranking::Programs;
-use crate::failover::internal::{SetOutage, SetReport};
 use crate::failover::{FleetView, Hold, Loss, NodeView, Outage};
+use crate::failover::{SetOutage, SetReport};
 use crate::kernel_planner::{ServiceView, explain, plan_node};
 use crate::membership::voters;
 use crate::model::{Document, Member, NodeId, SetName, Unserved, Vip};

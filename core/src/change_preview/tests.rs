@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::*;
 use crate::command::{Apply, Candidate};
 use crate::director_ranking::Programs;
-use crate::doctor::internal::OwnInterface;
+use crate::doctor::OwnInterface;
 use crate::model::{
     Attach, Check, CheckKind, Document, Fleet, Forwarding, Listen, Marking, Pool, PoolSource,
     PortRange, RealServer, Role, Scheduler, Service, SetName, Sorry, Vip, VipRoute,

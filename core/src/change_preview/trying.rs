@@ -24,7 +24,7 @@ use super::client_effects::summarize;
 use super::direct_routing::{NewServer, NewServers, new_servers, source_changes};
 use crate::data_path::listeners;
 use crate::health_probes::{ForwardingPath, PoolQueries, Query, agent_addresses};
-use crate::model::internal::PoolIndex;
+use crate::model::PoolIndex;
 use crate::model::{
     CheckKind, Document, Forwarding, HeaderValue, Pool, Through, VipRoute, VipRule,
 };

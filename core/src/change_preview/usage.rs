@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use super::client_effects::{ClientEffect, Impact, LiveDirectors, by_name};
 use super::services::{Listeners, ports};
 use crate::kernel_planner::{ServiceView, socket_accepts};
-use crate::model::internal::PoolIndex;
+use crate::model::PoolIndex;
 use crate::model::{
     Document, NodeId, Pool, PoolSource, Protocol, Scheduler, Service, SetName, Vip,
 };

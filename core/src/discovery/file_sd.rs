@@ -30,23 +30,19 @@ pub struct Targets {
     /// Real servers that the registry reports as unhealthy.
     pub unhealthy: BTreeSet<SocketAddr>,
     /// Real servers that the registry lists in maintenance mode.
-    #[doc(hidden)]
     pub in_maintenance: BTreeSet<SocketAddr>,
     /// Warnings about the first 100 items that were skipped.
     pub ignored: Vec<String>,
     /// The number of skipped items beyond those in `ignored`.
-    #[doc(hidden)]
     pub more_ignored: usize,
 }
 
 impl Targets {
-    #[doc(hidden)]
     #[must_use]
     pub fn with_warnings(self, warnings: Warnings) -> Self {
         Self { ignored: warnings.kept, more_ignored: warnings.omitted, ..self }
     }
 
-    #[doc(hidden)]
     #[must_use]
     pub fn warnings(&self) -> Warnings {
         Warnings { kept: self.ignored.clone(), omitted: self.more_ignored }

@@ -100,7 +100,6 @@ impl Safeguards {
     }
 
     /// Returns a warning while removed real servers wait for their replacements.
-    #[doc(hidden)]
     #[must_use]
     pub fn replacement_warning(&self) -> Option<String> {
         let kept = &self.replacement.as_ref()?.kept;
@@ -118,7 +117,6 @@ impl Safeguards {
     ///
     /// `still_needed` gets the listed servers and those that would lose their weight, and returns which of the latter
     /// must keep serving.
-    #[doc(hidden)]
     #[must_use]
     pub fn evaluate(
         &mut self,

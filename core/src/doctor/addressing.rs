@@ -8,7 +8,7 @@ use ipnet::IpNet;
 
 use super::finding::{Check, Finding};
 use crate::kernel_planner::Interfaces;
-use crate::model::internal::PoolIndex;
+use crate::model::PoolIndex;
 use crate::model::{Document, Member, Role, Vip};
 use crate::state::State;
 

@@ -138,7 +138,6 @@ impl Finding {
     }
 
     /// Creates a finding that does not make the machine unhealthy.
-    #[doc(hidden)]
     #[must_use]
     pub fn note(check: Check, fact: impl Into<String>, advice: impl Into<String>) -> Self {
         Self { severity: Severity::Note, ..Self::fault(check, fact, advice) }

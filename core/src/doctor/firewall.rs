@@ -47,7 +47,6 @@ pub struct FirewallReport {
     /// The descriptions of the findings whose rules certainly keep clients from being served.
     pub certain_drops: Vec<String>,
     /// By service name and VIP: the listeners whose clients a DNAT rule takes.
-    #[doc(hidden)]
     pub translated: BTreeMap<(String, IpAddr), Diagnosis>,
 }
 

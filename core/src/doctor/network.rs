@@ -250,5 +250,3 @@ const fn tunnel_overhead_bytes(tunnel: &Tunnel) -> u32 {
         TunnelKind::Ip6gre => 40 + gre,
     }
 }
-
-pub use crate::released_paths::aliases::doctor_network::*;

@@ -21,7 +21,6 @@ pub struct Purpose {
     /// Interfaces that lead to the machine's BGP neighbors.
     pub uplinks: BTreeSet<String>,
     /// Whether all VIP groups are on trial, so that another VRRP daemon must keep running.
-    #[doc(hidden)]
     pub is_all_on_trial: bool,
 }
 

@@ -14,16 +14,12 @@ mod pool;
 mod sysctl_profile;
 mod vip;
 
+pub use dropped_keys::check_dropped_keys;
 pub use key_levels::Need;
 use key_levels::{Needs, as_old_as_its_parent};
 pub use older_clients::{for_client, keep_hidden};
+pub use sysctl_profile::fit_sysctl_profile;
 pub(crate) use sysctl_profile::has_level_5_spelling;
-
-/// Items that other lvsmesh crates need. They may change in any release.
-pub mod internal {
-    pub use super::dropped_keys::check_dropped_keys;
-    pub use super::sysctl_profile::fit_sysctl_profile;
-}
 
 use crate::model::ipvs::is_newer_sysctl;
 use crate::model::{
@@ -123,8 +119,6 @@ as_old_as_its_parent! {
     TlsFiles => TlsFiles { ca_file: _, cert_file: _, key_file: _ },
     DnsZone => DnsZone { zone: _, server: _, key_file: _ },
 }
-
-pub use crate::released_paths::aliases::document_feature_level::*;
 
 #[cfg(test)]
 mod tests;

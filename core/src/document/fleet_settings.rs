@@ -42,7 +42,7 @@ pub(crate) const FAILBACK: Keywords<&'static str> = Keywords {
 
 /// Valid times for which a preferred director must stay eligible before `failback: delayed` moves the VIPs to it.
 /// Eligibility is checked twice a second.
-pub const FAILBACK_DELAY: RangeInclusive<Duration> =
+pub(super) const FAILBACK_DELAY: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Fleet {

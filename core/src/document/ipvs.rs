@@ -14,7 +14,6 @@ use super::grammar::{
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
-use crate::model::ipvs::internal::all_settings;
 use crate::model::ipvs::setting_named;
 use crate::model::{Connections, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts, text};
 
@@ -83,10 +82,10 @@ pub const IPVS_TIMEOUT: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(31 * 24 * 3600);
 
 /// Valid IDs of the IPVS sync daemon.
-pub const SYNC_ID: RangeInclusive<u64> = 0..=255;
+pub(super) const SYNC_ID: RangeInclusive<u64> = 0..=255;
 
 /// Valid multicast TTLs of sync messages.
-pub const SYNC_TTL: RangeInclusive<u64> = 1..=255;
+pub(super) const SYNC_TTL: RangeInclusive<u64> = 1..=255;
 
 /// Valid sync message sizes in bytes, up to the maximum UDP payload over IPv4.
 pub const SYNC_MAXLEN: RangeInclusive<u64> = 1..=65_507;
@@ -141,7 +140,8 @@ fn read_sysctl(at: At<'_>, faults: &mut Faults) -> (String, Option<(&'static str
                 "set `net.ipv4.vs.est_cpulist` in /etc/sysctl.d on each director",
             );
         } else if !name.is_empty() {
-            let names: Vec<&str> = all_settings().map(|setting| setting.name).collect();
+            let names: Vec<&str> =
+                crate::model::ipvs::SETTINGS.iter().map(|setting| setting.name).collect();
             map.reject_key(
                 "name",
                 &format!("unknown IPVS sysctl {name:?}"),

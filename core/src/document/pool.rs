@@ -59,7 +59,7 @@ pub(crate) const NEW_SERVERS: Keywords<NewServers> =
 const SLOW_START: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3600);
 
 /// Valid values of `min_healthy`, the number of real servers that health checks never remove.
-pub const MIN_HEALTHY: RangeInclusive<u64> = 0..=65_535;
+pub(super) const MIN_HEALTHY: RangeInclusive<u64> = 0..=65_535;
 
 enum_fields!(OnFailure: ON_FAILURE, NewServers: NEW_SERVERS);
 

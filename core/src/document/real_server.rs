@@ -31,7 +31,7 @@ pub(crate) const REAL_SERVER: Object = Object { name: "RealServer", planned: &[]
 ] };
 
 /// Valid connection thresholds of a real server.
-pub const THRESHOLD: RangeInclusive<u64> = 0..=u32::MAX as u64;
+pub(super) const THRESHOLD: RangeInclusive<u64> = 0..=u32::MAX as u64;
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> RealServer {
     let mut map = Map::open(at, &REAL_SERVER, faults);

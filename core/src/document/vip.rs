@@ -105,7 +105,7 @@ pub const GARP_REFRESH: RangeInclusive<Duration> =
 pub const GARP_INTERVAL: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(1);
 
 /// Valid numbers of arbiters: hosts that a holder without a quorum probes to test its connectivity.
-pub const ARBITERS: RangeInclusive<usize> = 0..=8;
+pub(super) const ARBITERS: RangeInclusive<usize> = 0..=8;
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
     let mut map = Map::open(at, &VIP, faults);

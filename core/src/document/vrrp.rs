@@ -72,9 +72,9 @@ pub(crate) const PEERS: Keywords<&'static str> = Keywords {
 };
 
 /// Valid virtual router IDs (RFC 9568 §5.2.3).
-pub const VRID: RangeInclusive<u64> = 1..=255;
+pub(super) const VRID: RangeInclusive<u64> = 1..=255;
 
-pub const VRRP_VERSION: RangeInclusive<u64> = 2..=3;
+pub(super) const VRRP_VERSION: RangeInclusive<u64> = 2..=3;
 
 /// Valid VRRPv2 advert intervals, in steps of [`ADVERT_STEP_V2`] (RFC 3768 §5.3.7).
 pub const ADVERT_V2: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(255);
@@ -90,11 +90,11 @@ pub const ADVERT_V3: RangeInclusive<Duration> =
 pub const ADVERT_STEP_V3: Duration = Duration::from_millis(10);
 
 /// Valid VRRP priorities. 0 is reserved for a resigning master, and 255 for the address owner (RFC 9568 §5.2.4).
-pub const PRIORITY: RangeInclusive<u64> = 1..=254;
+pub(super) const PRIORITY: RangeInclusive<u64> = 1..=254;
 
 /// Valid VRRP priorities if a node may hold the VIPs without a quorum. That node must advertise a lower priority than a
 /// holder with a lease.
-pub const PRIORITY_ABOVE_FALLBACK: RangeInclusive<u64> = 2..=254;
+pub(super) const PRIORITY_ABOVE_FALLBACK: RangeInclusive<u64> = 2..=254;
 
 /// Valid VRRP password lengths in bytes (RFC 2338 §5.3.10).
 pub const PASS: RangeInclusive<usize> = 1..=8;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::failover_sets;
 use super::service::loopback;
-use crate::model::internal::PoolIndex;
+use crate::model::PoolIndex;
 use crate::model::{
     Attach, Connections, Discovery, Document, Failback, Forwarding, NoQuorum, Pool, PoolSource,
     Registry, Scheduler, Service, text,

@@ -93,7 +93,6 @@ pub enum Fact {
         why: String,
     },
     /// Another program serves a VIP group on trial.
-    #[doc(hidden)]
     TrialServed {
         group: String,
         /// The machine's node name, or else its IP or MAC address. Empty if nobody serves the group.

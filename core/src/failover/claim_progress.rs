@@ -23,7 +23,6 @@ pub struct ClaimReport {
 impl ClaimReport {
     /// Returns the addresses that the fleet should serve and does not. For a group without a holder, use an empty
     /// report.
-    #[doc(hidden)]
     #[must_use]
     pub fn unserved_addresses(&self, vip: &Vip, has_other_master: bool) -> Vec<IpAddr> {
         let is_left = has_other_master && !self.has_group(vip);

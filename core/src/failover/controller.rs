@@ -64,7 +64,6 @@ pub struct Local {
     /// Whether an interface whose gateway does not answer also receives no frames at all.
     pub deaf: bool,
     /// This node's current promise.
-    #[doc(hidden)]
     pub promise: Duration,
 }
 
@@ -77,7 +76,7 @@ pub struct Decision {
     pub posture: Posture,
     /// Whether this node's Raft log is lagging.
     pub lagging: bool,
-    /// The value for [`SetReport::is_outdated`](super::internal::SetReport::is_outdated).
+    /// The value for [`SetReport::is_outdated`](super::SetReport::is_outdated).
     pub is_outdated: bool,
 }
 

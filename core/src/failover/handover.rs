@@ -23,7 +23,6 @@ pub struct Progress {
     /// For each voter that has responded: whether its test write succeeded.
     pub synced: BTreeMap<NodeId, bool>,
     /// The voters that could not be asked for a test write.
-    #[doc(hidden)]
     pub unreachable: BTreeSet<NodeId>,
     /// The leader's commit index.
     pub commit: u64,
@@ -46,7 +45,6 @@ pub enum Refusal {
     #[error("its Raft log has not caught up to entry {0}")]
     Behind(u64),
     /// The successor, or a voter that it needs, could not be asked for a test write.
-    #[doc(hidden)]
     #[error(
         "it or a majority of the voters is unreachable; `lvsctl status` names the broken links"
     )]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::view::{FleetView, Hold, Move, NodeView, Route, policy};
 use crate::director_ranking::{Criterion, Deficit, Programs, Score};
 use crate::health_probes::HealthView;
-use crate::kernel_planner::internal::set_directors;
+use crate::kernel_planner::set_directors;
 use crate::model::{NodeId, SetName};
 use crate::state::State;
 use crate::version::Feature;
@@ -177,7 +177,6 @@ impl FleetView {
 
     /// Whether `holder` would take the set back from `to`, because only `to` advertises a lowered priority. That lasts
     /// until its controller's next step after the fault has ended.
-    #[doc(hidden)]
     #[must_use]
     pub fn would_preempt_successor(&self, holder: NodeId, to: NodeId) -> bool {
         let is_lowered = |id: NodeId| self.nodes.get(&id).is_some_and(|node| node.lowered);
@@ -186,7 +185,6 @@ impl FleetView {
 
     /// Decides whether an operator's move from `holder` to `to` can begin, so that it stays once it is confirmed. With
     /// `accepts_lowered`, the move does not wait for `to` to restore its priority.
-    #[doc(hidden)]
     #[must_use]
     pub fn next_move_step(
         &self,

@@ -7,8 +7,8 @@ mod silent_members;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::internal::{Controllers, SetReport};
 use super::*;
+use super::{Controllers, SetReport};
 use crate::director_ranking::{Fitness, Programs};
 use crate::model::{NodeId, SetName};
 use crate::time::Mono;

@@ -41,7 +41,6 @@ pub struct NodeView {
     /// Voters whose lease datagrams the node does not receive.
     pub unheard: BTreeSet<NodeId>,
     /// Voters that the node calls at their spare addresses. Only the node itself knows them.
-    #[doc(hidden)]
     pub on_spares: BTreeSet<NodeId>,
     /// VIP groups whose adverts the node does not receive.
     pub unadvertised: BTreeSet<String>,

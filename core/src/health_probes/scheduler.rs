@@ -304,7 +304,6 @@ impl ProbeScheduler {
 
     /// Lets the first probe decide on real servers that are up only by another director's result. It waits for a
     /// second, in which an address resolution from before the repair of the network may still fail.
-    #[doc(hidden)]
     pub fn spend_retries(&mut self, servers: BTreeSet<(String, SocketAddr)>, now: Mono) {
         for (pool, address) in servers {
             let server = self.servers.get_mut(&(pool.into(), address));
@@ -465,7 +464,6 @@ impl ProbeScheduler {
     }
 
     /// Returns the checks of a real server in one pool.
-    #[doc(hidden)]
     #[must_use]
     pub fn checks_of(&self, pool: &str, real_server: SocketAddr) -> &[(Query, Check)] {
         self.servers.get(&(pool.into(), real_server)).map_or(&[], |server| &server.checks)
@@ -578,7 +576,6 @@ impl ProbeScheduler {
     }
 
     /// Returns the pool and address of each real server that has passed all of this node's checks, in ascending order.
-    #[doc(hidden)]
     pub fn passing(&self) -> impl Iterator<Item = &(Arc<str>, SocketAddr)> {
         let passes = |server: &ProbedServer| {
             server.checks.iter().all(|(_, check)| check.health() == Health::Up)

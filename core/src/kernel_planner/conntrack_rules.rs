@@ -9,7 +9,7 @@ use super::director_settings::merge_adjacent_ranges;
 use super::exclusion::{ALL_PORTS, FTP_DATA_PORTS, FTP_PORT};
 use super::ipvs_table::service_key;
 use crate::model::{Document, Listen, PortRange, Protocol, Service, Vip};
-use crate::plan::internal::{ConntrackRules, Selector, SourceNatRule};
+use crate::plan::{ConntrackRules, Selector, SourceNatRule};
 
 /// Why a port belongs to a service. If several services match a packet, IPVS prefers the highest
 /// (`ip_vs_service_find`).

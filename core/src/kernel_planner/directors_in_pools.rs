@@ -36,7 +36,7 @@ pub fn is_forwarded_to(state: &State, member: &Member) -> bool {
 }
 
 /// Whether a director with this configuration must not run the backup sync daemon, for the reason that
-/// [`sync_loop`](crate::document::internal::sync_loop) gives. Validation cannot rule this out, because discovery may
+/// [`sync_loop`](crate::document::sync_loop) gives. Validation cannot rule this out, because discovery may
 /// list a director at any time.
 pub(super) fn must_not_receive_sync(document: &Document, config: &RealServerConfig) -> bool {
     document.named_sets().next().is_some()

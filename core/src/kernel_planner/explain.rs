@@ -67,7 +67,6 @@ pub struct RealServerView {
     pub suspect: bool,
     /// Whether it is a discovered server of an address family that the service does not need. A source cannot be
     /// limited to one family, so that is no fault.
-    #[doc(hidden)]
     pub is_spare_family: bool,
 }
 
@@ -100,7 +99,6 @@ impl RealServerView {
 }
 
 /// Returns the status that each service on trial would have after a takeover, in document order.
-#[doc(hidden)]
 #[must_use]
 pub fn explain_trials(state: &State) -> Vec<ServiceView> {
     let groups: BTreeSet<&String> =

@@ -36,7 +36,7 @@ use crate::model::{
     TunnelChecksum, Vip,
 };
 use crate::plan::forwarding::{GuePort, Paths, Route, Rule, TABLES, Tunnel, TunnelKind};
-use crate::plan::internal::{CONNTRACK_SYSCTL, IPV6_FORWARDING_SYSCTL};
+use crate::plan::{CONNTRACK_SYSCTL, IPV6_FORWARDING_SYSCTL};
 use crate::plan::{RealServerConfig, Sysctl, Want};
 use crate::state::State;
 

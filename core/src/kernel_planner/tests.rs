@@ -29,7 +29,7 @@ use crate::command::{
     Apply, Candidate, Command, Discovered, Drain, DynamicWeight, FULL_WEIGHT_TENTHS, HealthChange,
     Outcome, Override, Place, Readiness, SlowStartStep, SourceStatus, Verdict,
 };
-use crate::kernel_planner::internal::{Holdings, preferred_directors_in};
+use crate::kernel_planner::{Holdings, preferred_directors_in};
 use crate::model::*;
 use crate::plan::*;
 use crate::state::State;

@@ -14,7 +14,6 @@ pub struct LeaseConfig {
     /// Raft's *persisted* term at startup. HOLDs of older terms are refused, even after a restart (ADR 0002 rule 7).
     pub term: u64,
     /// Has no effect without the `fault-injection` feature.
-    #[doc(hidden)]
     pub faults: Faults,
 }
 
@@ -37,7 +36,6 @@ impl LeaseConfig {
 }
 
 /// Fault injection for tests: each flag disables one safety rule, to show that the tests detect its absence.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(
     clippy::struct_excessive_bools,

@@ -192,7 +192,6 @@ impl Lease {
     /// sequence number, given with the node that issued it. State that affects only election timing is reset. An
     /// expired promise is dropped but its term is kept: the promise would only reject reordered HOLDs, which message
     /// loss already covers.
-    #[doc(hidden)]
     pub fn normalize(
         &mut self,
         now: Mono,

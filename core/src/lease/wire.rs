@@ -367,8 +367,6 @@ impl Reader<'_> {
     }
 }
 
-pub use crate::released_paths::aliases::lease_wire::*;
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

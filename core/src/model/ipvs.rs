@@ -156,9 +156,9 @@ const INT_RANGE: (i64, i64) = (0, i32::MAX as i64);
 const BOOL_RANGE: (i64, i64) = (0, 1);
 const MODE_RANGE: (i64, i64) = (0, 3);
 
-/// The IPVS sysctls of Linux 6.1, sorted by name.
+/// The IPVS sysctls that a document can set.
 #[rustfmt::skip]
-pub const SETTINGS: [Setting; 28] = [
+pub const SETTINGS: [Setting; 32] = [
     setting("am_droprate",               INT_RANGE,            10,   None,    "Drop rate of drop_packet in mode 3: one packet in this many"),
     setting("amemthresh",                INT_RANGE,            1024, None,    "Free memory pages below which the automatic defences start"),
     setting("backup_only",               BOOL_RANGE,         0,    Some(1), "1 stops a backup director from scheduling, which prevents packet loops on nodes that are both director and real server"),
@@ -187,35 +187,21 @@ pub const SETTINGS: [Setting; 28] = [
     setting("sync_sock_size",            INT_RANGE,            0,    None,    "Socket buffer of the sync daemon in bytes; 0 is the system default"),
     setting("sync_threshold",            INT_RANGE,            3,    None,    "Packet count at which a connection is first synchronized; must be below sync_period. `connections: keep` with `sync` sets it to 2, because only established TCP connections are synchronized"),
     setting("sync_version",              BOOL_RANGE,         1,    None,    "Sync protocol version; 0 only for kernels before 2.6.39"),
-];
-
-/// The IPVS sysctls that later kernels added. They need feature level 6.
-#[rustfmt::skip]
-const NEWER_SETTINGS: [Setting; 4] = [
+    // Linux 6.1 lacks these.
     setting("conn_lfactor", (-8, 8),      -4,      None, "Load factor of the connection table, as a power of two"),
     setting("conn_max",     (0, 1 << 30), 1 << 30, None, "Maximum number of connections"),
     setting("est_nice",     (-20, 19),    0,       None, "Nice value of the threads that estimate rates"),
     setting("svc_lfactor",  (-8, 8),      -3,      None, "Load factor of the service table, as a power of two"),
 ];
 
-/// Items that other lvsmesh crates need. They may change in any release.
-pub mod internal {
-    use super::{NEWER_SETTINGS, SETTINGS, Setting};
-
-    /// Returns the sysctls that a document can set.
-    pub fn all_settings() -> impl Iterator<Item = &'static Setting> {
-        SETTINGS.iter().chain(&NEWER_SETTINGS)
-    }
-}
-
 #[must_use]
 pub fn setting_named(name: &str) -> Option<&'static Setting> {
-    internal::all_settings().find(|setting| setting.name == name)
+    SETTINGS.iter().find(|setting| setting.name == name)
 }
 
 /// Returns whether a sysctl needs feature level 6.
 pub(crate) fn is_newer_sysctl(name: &str) -> bool {
-    NEWER_SETTINGS.iter().any(|setting| setting.name == name)
+    SETTINGS[28..].iter().any(|setting| setting.name == name)
 }
 
 impl Sysctls {

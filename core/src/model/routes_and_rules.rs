@@ -25,7 +25,6 @@ pub struct VipRoute {
     /// Whether matching packets are dropped.
     pub blackhole: bool,
     /// Whether the gateway counts as directly reachable on the interface, although no subnet there contains it.
-    #[doc(hidden)]
     pub onlink: bool,
 }
 

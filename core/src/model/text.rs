@@ -25,7 +25,6 @@ pub fn duration(value: Duration) -> String {
 const MAX_MESSAGE_LEN: usize = 2048;
 
 /// Shortens a message that may quote input of any size. Removes the middle, because the cause often follows the quote.
-#[doc(hidden)]
 #[must_use]
 pub fn shorten_message(message: String) -> String {
     const ELLIPSIS: &str = "…";

@@ -10,20 +10,17 @@ use super::{Document, Service, Vip};
 
 impl Document {
     /// Returns the VIP groups that are on trial.
-    #[doc(hidden)]
     pub fn trial_groups(&self) -> impl Iterator<Item = &Vip> {
         self.vips.iter().filter(|vip| vip.trial)
     }
 
     /// Returns the addresses of all VIP groups. A machine never sends from one as if it were its own.
-    #[doc(hidden)]
     #[must_use]
     pub fn all_vips(&self) -> BTreeSet<IpAddr> {
         self.vips.iter().flat_map(|vip| &vip.addresses).copied().collect()
     }
 
     /// Returns the VIP group of the named service, if that group is on trial.
-    #[doc(hidden)]
     #[must_use]
     pub fn trial_group_of_service(&self, name: &str) -> Option<&Vip> {
         let service = self.services.iter().find(|service| service.name == name)?;
@@ -32,7 +29,6 @@ impl Document {
 
     /// Returns the document without the groups on trial and their services, or `None` if it has no such group. All
     /// pools stay, so that their health checks and discovery run.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_trials(&self) -> Option<Self> {
         let on_trial: BTreeSet<&String> = self.trial_groups().map(|vip| &vip.name).collect();

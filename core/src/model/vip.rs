@@ -55,11 +55,9 @@ pub struct Vip {
     /// Whether the fleet only watches the group: no agent claims it, or changes its kernel for it (ADR 0007).
     ///
     /// Such a group is *on trial*, usually beside keepalived. This is unrelated to a change that awaits confirmation.
-    #[doc(hidden)]
     pub trial: bool,
     /// Whether one IPv4 VIP in each subnet is added with its prefix length, unless an address of the machine overlaps
     /// that subnet. Only with [`Attach::Address`].
-    #[doc(hidden)]
     pub keep_prefix: bool,
 }
 
@@ -162,7 +160,6 @@ impl Vip {
 
     /// Returns what identifies one of the group's addresses in the document. For a link-local address, that includes
     /// the interface.
-    #[doc(hidden)]
     #[must_use]
     pub fn scoped(&self, address: IpAddr) -> (IpAddr, Option<&str>) {
         let is_link_local = matches!(address, IpAddr::V6(it) if it.is_unicast_link_local());
@@ -171,7 +168,6 @@ impl Vip {
 
     /// Whether a node serves any part of the group. A link-local address proves nothing, because another group may have
     /// it too. For a group without other addresses, the node's claim decides.
-    #[doc(hidden)]
     pub fn is_served_by(
         &self,
         has_claim: bool,
@@ -192,14 +188,12 @@ impl Vip {
     }
 
     /// Returns the interface on which the group's adverts are sent and received.
-    #[doc(hidden)]
     #[must_use]
     pub fn advert_interface(&self) -> &str {
         self.vrrp.interface.as_deref().unwrap_or(&self.interface)
     }
 
     /// Returns the advert interface if it is not the group's own.
-    #[doc(hidden)]
     #[must_use]
     pub fn separate_advert_interface(&self) -> Option<&str> {
         self.vrrp.interface.as_deref().filter(|name| *name != self.interface)
@@ -291,7 +285,6 @@ pub struct Vrrp {
     pub sources: Vec<IpAddr>,
     /// The interface for adverts, instead of the group's. Groups that set the same one, with the same VRID and IP
     /// version, are one virtual router.
-    #[doc(hidden)]
     pub interface: Option<String>,
 }
 

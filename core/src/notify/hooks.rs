@@ -140,8 +140,6 @@ impl NotifiedGroups {
     }
 }
 
-pub use crate::released_paths::aliases::notify_hooks::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -372,8 +372,6 @@ fn real_server_count_text(count: usize) -> String {
     format!("{count} real servers")
 }
 
-pub use crate::released_paths::aliases::notify_mail_text::*;
-
 #[cfg(test)]
 mod tests {
     use std::net::IpAddr;

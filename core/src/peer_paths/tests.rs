@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::internal::*;
+use super::*;
 use crate::model::NodeId;
 use crate::time::Mono;
 

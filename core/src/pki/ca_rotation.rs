@@ -197,8 +197,6 @@ impl Authorities {
     }
 }
 
-pub use crate::released_paths::aliases::pki_ca_rotation::*;
-
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;

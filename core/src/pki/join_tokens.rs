@@ -273,8 +273,6 @@ fn matches_pattern(pattern: &str, text: &str) -> bool {
     remaining.ends_with(suffix)
 }
 
-pub use crate::released_paths::aliases::pki_join_tokens::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

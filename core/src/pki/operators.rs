@@ -71,7 +71,6 @@ pub struct Operator {
 
 impl Operator {
     /// Returns the entry of the audit log for issuing this certificate. It is stored, so its wording is fixed.
-    #[doc(hidden)]
     #[must_use]
     pub fn audited_command(&self) -> String {
         format!("operator create {} --role {}", self.name, self.role)
@@ -151,8 +150,6 @@ impl FromIterator<Operator> for Operators {
         Self(operators.into_iter().map(|operator| (operator.key, operator)).collect())
     }
 }
-
-pub use crate::released_paths::aliases::pki_operators::*;
 
 #[cfg(test)]
 mod tests {

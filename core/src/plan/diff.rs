@@ -75,8 +75,7 @@ pub fn teardown(observed: &Observed, owned: &Owned) -> Plan {
 
 /// Lists the operations that create the desired tunnels and return routes and remove owned ones that are no longer
 /// needed.
-#[doc(hidden)]
-pub fn paths(
+pub(crate) fn paths(
     observed: &Observed,
     desired: &Paths,
     owned: &OwnedPaths,

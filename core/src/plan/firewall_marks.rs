@@ -60,5 +60,3 @@ impl std::fmt::Display for MarkRule {
         )
     }
 }
-
-pub use crate::released_paths::aliases::plan_firewall_marks::*;

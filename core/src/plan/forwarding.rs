@@ -112,5 +112,3 @@ impl OwnedPaths {
         *self == Self::default()
     }
 }
-
-pub use crate::released_paths::aliases::plan_forwarding::*;

@@ -118,8 +118,6 @@ impl RestingWeights {
     }
 }
 
-pub use crate::released_paths::aliases::plan_hash_schedulers::*;
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

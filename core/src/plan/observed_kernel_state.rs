@@ -48,13 +48,11 @@ pub struct Owned {
     pub marks: bool,
     /// Whether lvsmesh owns the nftables table for `notrack` and source NAT.
     pub conntrack: bool,
-    #[doc(hidden)]
     pub found: Found,
 }
 
 /// What other programs had created before lvsmesh needed it (ADR 0007). The marks outlast a reboot, because those
 /// programs may start after the agent.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
     /// IPVS services that are left to another VRRP daemon.

@@ -38,7 +38,6 @@ pub struct OwnClaims {
 
 impl Facts {
     /// Derives the holders and their problems. `views` has the latest reports for each failover set.
-    #[doc(hidden)]
     #[must_use]
     pub fn observed(state: &State, views: &BTreeMap<SetName, FleetView>, own: &OwnClaims) -> Self {
         let mut facts = Self::recorded(state);

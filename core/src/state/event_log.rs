@@ -6,7 +6,6 @@ use std::sync::Arc;
 use crate::command::{Command, ConfirmationUpdate};
 use crate::events::{Event, Kind, MonitoredComponent};
 use crate::model::{NodeId, SetName};
-use crate::version::Feature;
 
 /// Number of recent events that the event log keeps, of any kind.
 pub const MAX_EVENTS: usize = 1000;
@@ -98,58 +97,12 @@ impl Events {
         Self { log: Arc::new(log), reported, staged: Vec::new() }
     }
 
-    /// Removes everything that a release at feature level `level` cannot read.
-    #[must_use]
-    pub fn readable_at(mut self, level: u32) -> Self {
-        if level < Feature::TrialEvents.level() {
-            Arc::make_mut(&mut self.log).retain(|event| !Kind::LEVEL_10.contains(&event.kind));
-        }
-        if level < Feature::OperatorEvents.level() {
-            Arc::make_mut(&mut self.log).retain(|event| !Kind::LEVEL_9.contains(&event.kind));
-        }
-        if level < Feature::OlderEvents.level() {
-            let log = Arc::make_mut(&mut self.log);
-            log.drain(..log.len().saturating_sub(MAX_EVENTS));
-        }
-        if level < Feature::Suspects.level() {
-            Arc::make_mut(&mut self.log).retain(|event| !Kind::LEVEL_7.contains(&event.kind));
-        }
-        if level < Feature::FailoverSets.level() {
-            let log = Arc::make_mut(&mut self.log);
-            log.retain(|event| event.holder_set().is_none_or(|set| set.is_default()));
-            for event in log.iter_mut().filter(|event| !event.failover_set.is_empty()) {
-                Arc::make_mut(event).failover_set.clear();
-            }
-            self.reported.set_holders.clear();
-            self.reported.unheld_sets.clear();
-        }
-        if level < Feature::NodeReplacement.level() {
-            Arc::make_mut(&mut self.log).retain(|event| !Kind::LEVEL_6.contains(&event.kind));
-        }
-        if level < Feature::DivergenceEvents.level() {
-            let newer = [
-                Kind::StateDiverged,
-                Kind::StateRepaired,
-                Kind::LocalChangeDropped,
-                Kind::TrackingFailed,
-                Kind::TrackingRecovered,
-                Kind::PathFailed,
-                Kind::PathRecovered,
-            ];
-            Arc::make_mut(&mut self.log).retain(|event| !newer.contains(&event.kind));
-        }
-        let known = level.max(Feature::FailureEvents.level());
-        self.reported.failing.retain(|component| component.required_feature_level() <= known);
-        self
-    }
-
     /// Returns the retained events, oldest first.
     pub fn all(&self) -> impl DoubleEndedIterator<Item = &Event> + ExactSizeIterator {
         self.log.iter().map(|event| &**event)
     }
 
     /// Returns the oldest of the recent events. Events before it may have been evicted, but none after it.
-    #[doc(hidden)]
     #[must_use]
     pub fn first_recent(&self) -> Option<&Event> {
         self.log.get(self.log.len().saturating_sub(MAX_EVENTS)).map(|event| &**event)
@@ -171,7 +124,6 @@ impl Events {
     }
 
     /// Returns the machine that was last reported to serve `group` during its trial. An empty name stands for nobody.
-    #[doc(hidden)]
     #[must_use]
     pub fn trial_server(&self, group: &str) -> Option<&str> {
         let last = self.all().rfind(|it| it.kind == Kind::TrialVipMoved && it.target == group);

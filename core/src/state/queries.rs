@@ -156,7 +156,6 @@ impl State {
     }
 
     /// Returns the pool, address and fault of each real server that fails its health checks.
-    #[doc(hidden)]
     pub fn health_faults(&self) -> impl Iterator<Item = (&str, SocketAddr, &Unhealthy)> {
         self.health_faults.iter().map(|((pool, address), fault)| (pool.as_str(), *address, fault))
     }

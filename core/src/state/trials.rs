@@ -13,21 +13,18 @@ use crate::version::Feature;
 
 impl State {
     /// Returns the current document as it was applied, including its groups on trial.
-    #[doc(hidden)]
     #[must_use]
     pub const fn declared_document(&self) -> &Arc<Document> {
         self.history.document()
     }
 
     /// Whether [`Self::document`] omits a VIP group on trial. A change that awaits confirmation does not count.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_trials(&self) -> bool {
         !Arc::ptr_eq(self.document(), self.declared_document())
     }
 
     /// Whether the document has VIP groups, and all of them are on trial.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_all_on_trial(&self) -> bool {
         self.has_trials() && self.document().vips.is_empty()
@@ -35,7 +32,6 @@ impl State {
 
     /// Whether the holder of the default failover set is recorded without an event, because all groups of that set are
     /// on trial. Otherwise the end of the trial would report a move from a director that never had the VIPs.
-    #[doc(hidden)]
     #[must_use]
     pub fn follows_holder_silently(&self) -> bool {
         let has_groups =
@@ -47,7 +43,6 @@ impl State {
 
     /// Returns the state as if the trials of all VIP groups had ended. It is only for previews: no plan from it may be
     /// applied.
-    #[doc(hidden)]
     #[must_use]
     pub fn as_if_trials_ended(&self) -> Cow<'_, Self> {
         if !self.has_trials() {

@@ -1,6 +1,6 @@
 use super::*;
 use crate::model::{Checksum, VrrpVersion};
-use crate::vip_engine::internal::AddressClaim;
+use crate::vip_engine::AddressClaim;
 use crate::vrrp::packet::Received;
 use crate::vrrp::{Advert, GROUP};
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::effect::GroupEffect;
 use super::heartbeat::Heartbeat;
 use crate::failover::Posture;
-use crate::failover::internal::{PeerSenders, SetConfig};
+use crate::failover::{PeerSenders, SetConfig};
 use crate::lease;
 use crate::model::{NodeId, SetName, Vip};
 use crate::packet::arp::Mac;

@@ -16,7 +16,7 @@ use super::input::GroupId;
 use super::set_move::{IncomingMove, OutgoingMove};
 use super::settings::SetSettings;
 use super::tenure::Tenure;
-use crate::failover::internal::SetConfig;
+use crate::failover::SetConfig;
 use crate::lease::wire::fleet_hash;
 use crate::model::{NodeId, SetName};
 use crate::time::Mono;
@@ -31,9 +31,9 @@ const GATHER_DELAY: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SetStatus {
     pub is_holding: bool,
-    /// See [`SetReport::is_interim`](crate::failover::internal::SetReport::is_interim).
+    /// See [`SetReport::is_interim`](crate::failover::SetReport::is_interim).
     pub is_interim: bool,
-    /// See [`SetReport::is_partial`](crate::failover::internal::SetReport::is_partial).
+    /// See [`SetReport::is_partial`](crate::failover::SetReport::is_partial).
     pub is_partial: bool,
     /// The director whose heartbeats for the set arrive, if any.
     pub other_holder: Option<NodeId>,

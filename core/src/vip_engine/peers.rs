@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::failover::internal::{PeerSenders, SenderId};
+use crate::failover::{PeerSenders, SenderId};
 use crate::model::NodeId;
 
 #[derive(Clone, Debug, Default)]

@@ -16,7 +16,7 @@ mod unauthenticated;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::internal::*;
+use super::*;
 use crate::lease::{self, LeaseConfig, Message, Profile, RaftView, Standing};
 use crate::model::{Attach, Checksum, NodeId, SetName, Vip};
 use crate::time::Mono;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::virtual_router::share_adverts;
 use crate::model::{Coexist, Vip};
-use crate::released_text::internal::RevisionIntent;
+use crate::released_text::RevisionIntent;
 use crate::state::State;
 use crate::vip_engine::reconfiguration::yields_to_foreign_router;
 

@@ -1,7 +1,6 @@
 //! Who serves a VIP group.
 
 /// Who serves a VIP group, or served it last, as far as one director knows.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Master {
     #[default]

@@ -543,7 +543,5 @@ impl Fallback {
     }
 }
 
-pub use crate::released_paths::aliases::vrrp_no_quorum_fallback::*;
-
 #[cfg(test)]
 mod tests;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use lvsmesh_core::document::feature_level::internal::fit_sysctl_profile;
+use lvsmesh_core::document::feature_level::fit_sysctl_profile;
 use lvsmesh_core::document::{self};
 use lvsmesh_core::model::{Document, SysctlProfile};
 use lvsmesh_proto::v1;

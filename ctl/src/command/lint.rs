@@ -31,7 +31,7 @@ impl Lint {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let document = manifest::read(&self.file)?;
         super::submit_revision::check_request_len(&lvsmesh_proto::v1::Document::from(&document))?;
-        let faults = document::internal::added_violations(&document, &Document::default());
+        let faults = document::added_violations(&document, &Document::default());
         if !faults.is_empty() {
             return Err(Failure::from_faults(&self.file.display().to_string(), &faults));
         }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use lvsmesh_common::internal::shell;
+use lvsmesh_common::shell;
 use lvsmesh_core::document::{Change, Effect};
 use lvsmesh_core::model::text::printable;
 use lvsmesh_proto::v1::{PlanResponse, PlannedNode, PlannedOperation, TryReport};

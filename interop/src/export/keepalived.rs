@@ -572,5 +572,3 @@ fn format_lvs_method(forwarding: Forwarding) -> String {
         }
     }
 }
-
-pub use crate::released_paths::aliases::export_keepalived::*;

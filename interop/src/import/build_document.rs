@@ -264,7 +264,5 @@ fn build_vips_and_services(
     built
 }
 
-pub use crate::released_paths::aliases::import_build_document::*;
-
 #[cfg(test)]
 mod tests;

@@ -95,7 +95,6 @@ pub struct Line {
     /// Position of the enclosing block, if the line was skipped as part of that block.
     pub inside: Option<Place>,
     /// Whether keepalived skips or corrects the line in the same way.
-    #[doc(hidden)]
     pub follows_keepalived: bool,
 }
 

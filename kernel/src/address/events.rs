@@ -29,7 +29,6 @@ pub enum Event {
     Link(Link),
     /// The link's neighbours must learn its addresses again: a bond has changed its port, or a virtual machine has
     /// migrated. The kernel announces only the addresses that are on the link.
-    #[doc(hidden)]
     LinkMoved { interface: String },
     /// A link was deleted.
     LinkGone { interface: String },

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use lvsmesh_core::vip_engine::internal::HostAddress;
+use lvsmesh_core::vip_engine::HostAddress;
 use netlink_packet_route::address::{AddressAttribute, AddressMessage, AddressProtocol};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_ROUTE;

@@ -6,7 +6,7 @@
 use std::io;
 
 use ipnet::IpNet;
-use lvsmesh_core::vip_engine::internal::FENCED_LIFETIME;
+use lvsmesh_core::vip_engine::FENCED_LIFETIME;
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{AddressAttribute, AddressMessage, AddressProtocol};
 use netlink_sys::Socket;

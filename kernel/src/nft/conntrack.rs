@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use lvsmesh_core::plan::internal::{
+use lvsmesh_core::plan::{
     CONNTRACK_TABLE, ConntrackAction, ConntrackRules, ObservedConntrack, Selector, SourceNatRule,
 };
 use serde_json::Value;

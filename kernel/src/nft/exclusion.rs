@@ -3,7 +3,7 @@
 //! It is separate from the table of firewall marks, which an older agent would otherwise not recognize. Its chain runs
 //! before destination NAT and IPVS, so it also covers the published ports of containers.
 
-use lvsmesh_core::kernel_planner::internal::BlockedVips;
+use lvsmesh_core::kernel_planner::BlockedVips;
 
 use super::{apply_script, run_nft};
 use crate::error::KernelError;

@@ -55,7 +55,6 @@ impl v1::Document {
     /// # Errors
     ///
     /// Returns up to `max_faults` faults, and the number of all.
-    #[doc(hidden)]
     pub fn validate(&self, max_faults: usize) -> Result<Document, FirstFaults> {
         document::decode_keeping_first_faults(&self.to_value(), max_faults)
     }

@@ -1,6 +1,6 @@
 //! Conversions of a member's network interfaces.
 
-use lvsmesh_core::doctor::internal::OwnInterface;
+use lvsmesh_core::doctor::OwnInterface;
 
 use crate::internal::v1 as wire;
 

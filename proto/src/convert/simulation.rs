@@ -1,7 +1,7 @@
 //! Converts the result of a failure simulation to its form in the public API.
 
+use lvsmesh_core::change_preview::SimulatedSet;
 use lvsmesh_core::change_preview::Simulation;
-use lvsmesh_core::change_preview::internal::SimulatedSet;
 use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
 
 use crate::v1;

@@ -165,7 +165,6 @@ impl v1::VipStatus {
     }
 
     /// Whether the fleet should serve the group, but no director does.
-    #[doc(hidden)]
     #[must_use]
     pub const fn lacks_holder(&self) -> bool {
         self.holder.is_empty() && self.trial.is_none()

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use lvsmesh_kernel::internal::bind_with_priority;
+use lvsmesh_kernel::bind_with_priority;
 use lvsmesh_tests::document::{LVS_1, LVS_2};
 use lvsmesh_tests::{Fleet, Lab, eventually};
 

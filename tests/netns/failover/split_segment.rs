@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
+use lvsmesh_kernel::FrameWatch;
 use lvsmesh_kernel::interface::look_up;
-use lvsmesh_kernel::internal::FrameWatch;
 use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, RS_2, Software, Topology};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::lab::{Direction, Lab, ipv6_address};

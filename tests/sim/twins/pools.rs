@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Command, Readiness};
-use lvsmesh_core::health_probes::internal::{Hint, HintedProbe, Suspects};
+use lvsmesh_core::health_probes::{Hint, HintedProbe, Suspects};
 use lvsmesh_core::health_probes::{ProbeScheduler, Query};
 use lvsmesh_core::kernel_planner::desired_service_table;
 use lvsmesh_core::model::{

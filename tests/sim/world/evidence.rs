@@ -5,12 +5,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::director_ranking::{Fitness, Programs};
-use lvsmesh_core::failover::internal::{
+use lvsmesh_core::failover::{
     Inquiries, Inquiry, ItemInquiries, ItemRecord, Neighbours, PROBE_INTERVAL, Traffic, Uplink,
 };
 use lvsmesh_core::time::nanos;
 use lvsmesh_core::version::Feature;
-use lvsmesh_core::vip_engine::internal::Input;
+use lvsmesh_core::vip_engine::Input;
 
 use super::liveness::POLL_INTERVAL;
 use super::sets::network_of;

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::Range;
 
 use lvsmesh_core::model::{Attach, NodeId, Vip};
-use lvsmesh_core::vip_engine::internal::{GroupId, Input, Link, LocalAddresses};
+use lvsmesh_core::vip_engine::{GroupId, Input, Link, LocalAddresses};
 
 use super::sets::network_of;
 use super::{Event, MS, World};

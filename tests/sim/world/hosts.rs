@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use lvsmesh_core::model::Auth;
 use lvsmesh_core::packet::arp::Mac;
-use lvsmesh_core::vip_engine::internal::{AddressClaim, Packet};
+use lvsmesh_core::vip_engine::{AddressClaim, Packet};
 use lvsmesh_core::vrrp::Advert;
 
 use super::groups::possible_addresses;

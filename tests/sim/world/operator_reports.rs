@@ -16,7 +16,7 @@ use lvsmesh_core::failover::{ClaimProgress, ClaimReport, MoveStep};
 use lvsmesh_core::model::{Attach, NodeId, SetName};
 use lvsmesh_core::service_health::{Facts, Level, OwnClaims};
 use lvsmesh_core::state::State;
-use lvsmesh_core::vip_engine::internal::{Group, GroupId};
+use lvsmesh_core::vip_engine::{Group, GroupId};
 
 use super::groups::possible_addresses;
 use super::sets::{MoveCause, NamedSets};

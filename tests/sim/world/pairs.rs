@@ -7,7 +7,7 @@
 
 use lvsmesh_core::failover::{Handover, Hold, Loss, Route};
 use lvsmesh_core::model::NoQuorum;
-use lvsmesh_core::vip_engine::internal::Input;
+use lvsmesh_core::vip_engine::Input;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
 use super::liveness::POLL_INTERVAL;

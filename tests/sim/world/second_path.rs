@@ -12,7 +12,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_paths::internal::{
+use lvsmesh_core::peer_paths::{
     Call, Config, KnownSpare, Networks, Offer, Offering, PROBE_INTERVAL, Path, PeerPaths, Probe,
     VerifiedSpare, copy_header, open_copy,
 };

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use lvsmesh_core::model::{Attach, Checksum, Vip};
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vip_engine::internal::{
+use lvsmesh_core::vip_engine::{
     AddressClaim, AdvertKind, Engine, GroupEffect, GroupId, GroupState, Input, Packet,
     ReceivedAdvert,
 };

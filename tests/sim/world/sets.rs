@@ -11,14 +11,12 @@ use std::ops::Range;
 
 use lvsmesh_core::director_ranking::Programs;
 use lvsmesh_core::failback::{Machine, Observation, Verdict};
-use lvsmesh_core::failover::internal::{SetConfig, SetReport};
 use lvsmesh_core::failover::{FleetView, NodeView};
-use lvsmesh_core::kernel_planner::internal::preferred_directors_in;
+use lvsmesh_core::failover::{SetConfig, SetReport};
+use lvsmesh_core::kernel_planner::preferred_directors_in;
 use lvsmesh_core::model::{Failback, NodeId, SetName, Vip};
 use lvsmesh_core::state::State;
-use lvsmesh_core::vip_engine::internal::{
-    Group, GroupEffect, GroupId, Heartbeat, Input, MoveError, Tenure,
-};
+use lvsmesh_core::vip_engine::{Group, GroupEffect, GroupId, Heartbeat, Input, MoveError, Tenure};
 
 use super::second_path::DatagramKind;
 use super::{MS, Time, Violation, World, node_index};

@@ -1,6 +1,6 @@
 //! Kernels in which a lease thread has time for only a few addresses in each iteration.
 
-use lvsmesh_core::vip_engine::internal::{GroupEffect, GroupId, Input};
+use lvsmesh_core::vip_engine::{GroupEffect, GroupId, Input};
 
 use super::{Event, MS, Time, World};
 

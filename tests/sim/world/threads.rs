@@ -7,7 +7,7 @@ use lvsmesh_agent::raft::storage::StoreError;
 use lvsmesh_core::lease::wire::{self, Header, MAX_LEN};
 use lvsmesh_core::lease::{Effect, Input};
 use lvsmesh_core::model::{NodeId, SetName};
-use lvsmesh_core::vip_engine::internal::{Effect as EngineEffect, Input as EngineInput, Tenure};
+use lvsmesh_core::vip_engine::{Effect as EngineEffect, Input as EngineInput, Tenure};
 use lvsmesh_proto::convert;
 use raft::eraftpb::Message;
 

@@ -135,17 +135,6 @@ impl ModuleTree<'_> {
                     self.modules[id].children.insert(next.to_owned(), child);
                     position = end;
                 }
-                // The aliases of earlier releases do not count as imports.
-                "use"
-                    if tokens[position..].starts_with(&[
-                        "use",
-                        "crate",
-                        "::",
-                        "released_paths",
-                    ]) =>
-                {
-                    position = find_terminator(tokens, position, &[";"]);
-                }
                 "use" if next != "<" => {
                     let end = find_terminator(tokens, position, &[";"]);
                     let public = matches!(before, "pub" | ")");

@@ -62,7 +62,7 @@ fn forwarded_as(role: OperatorRole) -> Option<ForwardedCaller> {
 
 #[test]
 fn access_table_lists_exactly_the_declared_rpcs() {
-    let listed = all_rpcs().map(|rpc| rpc.path.to_owned()).collect::<BTreeSet<_>>();
+    let listed = RPCS.into_iter().map(|rpc| rpc.path.to_owned()).collect::<BTreeSet<_>>();
     assert!(listed.len() >= 14, "{listed:?}");
     assert_eq!(declared_rpc_paths(), listed);
 }
@@ -211,7 +211,7 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
         authorization.authorize_without_identity_headers(status_path, Some(&other), None);
     assert!(matches!(decision, Err(CallError::Stranger { .. })), "{decision:?}");
     // A real server's certificate allows changes to its own machine and non-secret reads.
-    let calls = all_rpcs().filter(|rpc| !rpc.path.starts_with("/lvsmesh.internal."));
+    let calls = RPCS.into_iter().filter(|rpc| !rpc.path.starts_with("/lvsmesh.internal."));
     let viewer_rpc_count = calls.clone().filter(|rpc| rpc.access == Role(Viewer)).count();
     for role in OperatorRole::ALL {
         let calls = calls.clone();
@@ -234,12 +234,12 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
     assert!(matches!(decision, Err(CallError::NoCertificate)), "{decision:?}");
     // A removed machine can only find out that it was removed, or join again.
     let removed = der("spiffe://web/node/gone");
-    let open = all_rpcs().filter(|rpc| {
+    let open = RPCS.into_iter().filter(|rpc| {
         authorization.authorize_without_identity_headers(rpc.path, Some(&removed), None).is_ok()
     });
     let open = open.filter_map(|rpc| rpc.path.rsplit('/').next()).collect::<Vec<_>>();
     assert_eq!(open, ["Raft", "Join", "Greet", "Enrol", "Renew"]);
-    for rpc in all_rpcs() {
+    for rpc in RPCS.into_iter() {
         let is_allowed = authorization
             .authorize_without_identity_headers(rpc.path, None, forwarded_as(Admin))
             .is_ok();

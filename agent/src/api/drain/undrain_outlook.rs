@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lvsmesh_core::kernel_planner::internal::UndrainOutlook;
+use lvsmesh_core::kernel_planner::UndrainOutlook;
 use lvsmesh_proto::v1;
 use tokio::time::{Instant, timeout};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::failback::Observation;
 use lvsmesh_core::failover::FleetView;
-use lvsmesh_core::kernel_planner::internal::preferred_directors_in;
+use lvsmesh_core::kernel_planner::preferred_directors_in;
 use lvsmesh_core::model::{Failback, Member, NodeId, SetName};
 use lvsmesh_core::state::State;
 
@@ -93,7 +93,7 @@ fn rate(
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::failover::NodeView;
-    use lvsmesh_core::failover::internal::SetReport;
+    use lvsmesh_core::failover::SetReport;
     use lvsmesh_proto::internal::v1::{self as wire, SelfResponse, SetState};
     use lvsmesh_proto::v1::NodeStatus;
 

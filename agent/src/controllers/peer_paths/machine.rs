@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::model::{Document, NodeId};
-use lvsmesh_core::peer_paths::internal::{Networks, Offering};
+use lvsmesh_core::peer_paths::{Networks, Offering};
 use lvsmesh_core::state::State;
-use lvsmesh_kernel::internal::machine_addresses;
+use lvsmesh_kernel::machine_addresses;
 use nix::net::if_::if_nametoindex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use lvsmesh_core::failover::internal::{SenderId, is_virtual_mac};
+use lvsmesh_core::failover::{SenderId, is_virtual_mac};
 use lvsmesh_core::model::Vip;
 use lvsmesh_kernel::interface::look_up;
-use lvsmesh_kernel::internal::machine_macs;
+use lvsmesh_kernel::machine_macs;
 
 use crate::fleet::local::evidence::Evidence;
 use crate::lease::{LeaseCommand, LeaseHandle};

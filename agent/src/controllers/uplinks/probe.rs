@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use lvsmesh_core::failover::internal::{Inquiries, MAX_OWN_PACKETS, Uplink};
+use lvsmesh_core::failover::{Inquiries, MAX_OWN_PACKETS, Uplink};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::packet::arp::{Mac, Operation, Packet};
 use lvsmesh_core::packet::ndp;
+use lvsmesh_kernel::ShortFrameCounter;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::interface::received_packets;
-use lvsmesh_kernel::internal::ShortFrameCounter;
 use lvsmesh_kernel::raw::{FrameListener, FrameSender, LinkTarget};
 
 use super::segment::Segment;

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use lvsmesh_core::failover::internal::{Inquiries, Neighbours};
+use lvsmesh_core::failover::{Inquiries, Neighbours};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
+use lvsmesh_kernel::FrameWatch;
 use lvsmesh_kernel::interface::Interface;
-use lvsmesh_kernel::internal::FrameWatch;
 
 /// Maximum number of members, besides the directors, that stand in for a gateway.
 const MAX_WITNESSES: usize = 3;

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use lvsmesh_core::failover::internal::Traffic;
+use lvsmesh_core::failover::Traffic;
 use lvsmesh_core::packet::arp::Mac;
-use lvsmesh_kernel::internal::FrameWatch;
+use lvsmesh_kernel::FrameWatch;
 
 /// The VIPs that this director holds on the interface, and the known MAC addresses of the other directors.
 #[derive(Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lvsmesh_core::failover::TICK;
 use lvsmesh_core::model::{NodeId, SetName};
-use lvsmesh_core::vip_engine::internal::MoveError;
+use lvsmesh_core::vip_engine::MoveError;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::fleet::handle::FleetHandle;

@@ -74,7 +74,6 @@ pub enum CallError {
     /// The node to be removed is the holder, and no successor could serve the VIPs.
     #[error("removing {name} would cause an outage: {reason}")]
     Indispensable { name: String, reason: String },
-    #[doc(hidden)]
     #[error("{name} cannot be declared down: {reason}")]
     NotDeclaredDown { name: String, reason: String },
     /// A node tried to undo an operator's drain of its real server.
@@ -121,7 +120,6 @@ pub enum CallError {
         /// Time until the next attempt is accepted.
         seconds: u64,
     },
-    #[doc(hidden)]
     #[error("{who} already has {limit} watches on this agent")]
     TooManyWatches { who: String, limit: usize },
     #[error("node `{name}` is already running at {address}")]
@@ -144,7 +142,6 @@ pub enum CallError {
     #[error("{}", describe_fault_count(.0.faults.len()))]
     Document(v1::Faults),
     /// The document failed validation, and only its first faults were kept.
-    #[doc(hidden)]
     #[error("{}", describe_fault_count(*count))]
     DocumentInPart { first: v1::Faults, count: usize },
     /// The command was committed, but the state machine rejected it, so nothing changed.

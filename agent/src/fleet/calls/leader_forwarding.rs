@@ -423,8 +423,6 @@ fn is_connect_error(status: &Status) -> bool {
     std::iter::successors(first, |error| error.source()).any(|error| error.is::<ConnectError>())
 }
 
-pub use crate::released_paths::aliases::fleet_leader_forwarding::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -27,5 +27,3 @@ impl From<&Timing> for Timeouts {
         }
     }
 }
-
-pub use crate::released_paths::aliases::fleet_timeouts::*;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Command, HealthChange, Merge};
 use lvsmesh_core::events::Event;
-use lvsmesh_core::kernel_planner::internal::discovery_pause;
+use lvsmesh_core::kernel_planner::discovery_pause;
 use lvsmesh_core::state::{Journal, Pending, State};
 use lvsmesh_kernel::clock::unix_ms;
 use tokio::sync::watch;

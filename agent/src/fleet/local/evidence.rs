@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::failover::internal::{Inquiries, Inquiry, ItemRecord, SenderId};
+use lvsmesh_core::failover::{Inquiries, Inquiry, ItemRecord, SenderId};
 use lvsmesh_core::model::{Document, SetName};
 use lvsmesh_core::time::Mono;
 use tokio::sync::watch;

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use lvsmesh_core::doctor::internal::OwnInterface;
+use lvsmesh_core::doctor::OwnInterface;
 use lvsmesh_core::doctor::{Finding, Severity};
-use lvsmesh_core::peer_paths::internal::Offer;
+use lvsmesh_core::peer_paths::Offer;
 use lvsmesh_proto::internal::v1::Links;
 
 use super::local_service_health::CheckProgress;

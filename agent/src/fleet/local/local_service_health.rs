@@ -272,7 +272,7 @@ impl Default for Observer {
 mod tests {
     use lvsmesh_core::command::Command;
     use lvsmesh_core::events::Fact;
-    use lvsmesh_core::failover::internal::SetReport;
+    use lvsmesh_core::failover::SetReport;
     use lvsmesh_core::service_health::Reason;
 
     use super::*;

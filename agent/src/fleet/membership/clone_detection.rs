@@ -84,8 +84,6 @@ impl CloneDetector {
     }
 }
 
-pub use crate::released_paths::aliases::fleet_clone_detection::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

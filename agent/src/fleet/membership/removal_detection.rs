@@ -389,8 +389,6 @@ pub(crate) async fn query_incarnation(
     (is_same_node && response.incarnation != 0).then_some(response.incarnation)
 }
 
-pub use crate::released_paths::aliases::fleet_removal_detection::*;
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::command::Announcement;
-use lvsmesh_core::failover::internal::SetOutage;
+use lvsmesh_core::failover::SetOutage;
 use lvsmesh_core::failover::{FleetView, Loss};
 use lvsmesh_core::kernel_planner::ServiceView;
-use lvsmesh_core::kernel_planner::internal::set_directors;
-use lvsmesh_core::model::internal::PoolIndex;
+use lvsmesh_core::kernel_planner::set_directors;
+use lvsmesh_core::model::PoolIndex;
 use lvsmesh_core::model::{Member, NoQuorum, NodeId};
 use lvsmesh_core::routed_vips::{Director, route_without};
 use lvsmesh_core::state::State;

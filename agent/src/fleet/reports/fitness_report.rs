@@ -7,7 +7,7 @@ mod parts;
 mod tests;
 
 use lvsmesh_core::director_ranking::{Fitness, Programs};
-use lvsmesh_core::failover::internal::SenderId;
+use lvsmesh_core::failover::SenderId;
 use lvsmesh_core::failover::{Hold, NodeView};
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::lease::wire::fleet_hash;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use lvsmesh_core::doctor::Finding;
-use lvsmesh_core::doctor::internal::{MisplacedVip, OwnInterface, UnmanagedServers, interface_of};
+use lvsmesh_core::doctor::{MisplacedVip, OwnInterface, UnmanagedServers, interface_of};
 use lvsmesh_core::model::{Document, Member, Vip};
 use lvsmesh_core::state::State;
 

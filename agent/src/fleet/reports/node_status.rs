@@ -246,5 +246,3 @@ pub(crate) fn format_listen_address(address: &ListenAddress) -> String {
     let ListenAddress { protocol, at } = *address;
     format_service_key(&ServiceKey::Address { protocol, address: at.ip(), port: at.port() })
 }
-
-pub use crate::released_paths::aliases::fleet_node_status::*;

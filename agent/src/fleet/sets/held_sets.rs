@@ -50,7 +50,7 @@ pub(crate) fn sets_without_voter(state: &State, removed: Option<NodeId>) -> Vec<
     let members: Vec<&Member> = state.members().filter(|it| Some(it.id) != removed).collect();
     let ids = membership::voters(members.iter().copied());
     let voters: Vec<&Member> = members.iter().copied().filter(|it| ids.contains(&it.id)).collect();
-    document::internal::sets_without_voter(state.document(), &members, &voters)
+    document::sets_without_voter(state.document(), &members, &voters)
 }
 
 /// Returns the VIP group of each IPVS service that a failover set's holder forwards. Empty without named sets.

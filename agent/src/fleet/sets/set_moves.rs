@@ -1,7 +1,7 @@
 //! Planned moves of named failover sets. They run on the set's holder, and need no leader, quorum or disk.
 
 use lvsmesh_core::model::{NodeId, SetName};
-use lvsmesh_core::vip_engine::internal::MoveError;
+use lvsmesh_core::vip_engine::MoveError;
 use lvsmesh_proto::internal::v1::AnnounceRequest;
 use tokio::time::timeout;
 use tracing::Instrument as _;

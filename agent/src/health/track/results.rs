@@ -149,5 +149,3 @@ impl TrackedResults {
         })
     }
 }
-
-pub use crate::released_paths::aliases::health_track_results::*;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::UdpSocket;
 
-use lvsmesh_core::failover::internal::SetConfig;
+use lvsmesh_core::failover::SetConfig;
 use lvsmesh_core::lease::wire::fleet_hash;
 use lvsmesh_core::model::SetName;
-use lvsmesh_core::vip_engine::internal::{Heartbeat, MoveError};
+use lvsmesh_core::vip_engine::{Heartbeat, MoveError};
 use tokio::sync::mpsc;
 
 use super::*;

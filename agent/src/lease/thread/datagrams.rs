@@ -5,8 +5,8 @@ use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_paths::internal::{Path, Probe, VerifiedSpare, copy_header};
-use lvsmesh_kernel::internal::bind_with_priority;
+use lvsmesh_core::peer_paths::{Path, Probe, VerifiedSpare, copy_header};
+use lvsmesh_kernel::bind_with_priority;
 use socket2::SockRef;
 
 use super::state::LeaseThread;

@@ -6,7 +6,7 @@ use lvsmesh_core::lease::wire::MAX_LEN;
 use lvsmesh_core::lease::{Effect as LeaseEffect, Message, Span};
 use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vip_engine::internal::{Effect, Group, GroupEffect, Input};
+use lvsmesh_core::vip_engine::{Effect, Group, GroupEffect, Input};
 
 use super::state::LeaseThread;
 use crate::lease::format_vips;

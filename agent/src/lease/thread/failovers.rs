@@ -2,7 +2,7 @@
 
 use lvsmesh_core::lease::Loss;
 use lvsmesh_core::model::SetName;
-use lvsmesh_core::vip_engine::internal::{Engine, Group, GroupEffect, GroupId};
+use lvsmesh_core::vip_engine::{Engine, Group, GroupEffect, GroupId};
 
 use super::state::LeaseThread;
 use crate::lease::status::Tenure;

@@ -2,7 +2,7 @@
 
 use lvsmesh_core::lease;
 use lvsmesh_core::model::SetName;
-use lvsmesh_core::vip_engine::internal::{Group, Input};
+use lvsmesh_core::vip_engine::{Group, Input};
 
 use super::state::LeaseThread;
 use crate::lease::commands::{LeaseCommand, WithoutQuorum};

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
 
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::vip_engine::internal::LocalAddresses;
+use lvsmesh_core::vip_engine::LocalAddresses;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::macvlan;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use lvsmesh_core::model::{NodeId, SetName};
-use lvsmesh_core::vip_engine::internal::{Heartbeat, Input, MoveError};
+use lvsmesh_core::vip_engine::{Heartbeat, Input, MoveError};
 use tokio::sync::watch;
 
 use super::state::LeaseThread;

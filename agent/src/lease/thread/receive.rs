@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use lvsmesh_core::lease::wire::{Header, RelinquishSender};
 use lvsmesh_core::lease::{self, Message};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_paths::internal::open_copy;
-use lvsmesh_core::vip_engine::internal::{AddressClaim, Group, GroupId, GroupState, Input, Packet};
+use lvsmesh_core::peer_paths::open_copy;
+use lvsmesh_core::vip_engine::{AddressClaim, Group, GroupId, GroupState, Input, Packet};
 
 use super::state::LeaseThread;
 use crate::lease::advert_socket::AdvertKey;

@@ -10,11 +10,9 @@ use lvsmesh_core::lease::HeartbeatLoss;
 use lvsmesh_core::lease::{LeaseConfig, Timing};
 use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::time::{Mono, nanos};
-use lvsmesh_core::vip_engine::internal::{
-    Engine, GroupEffect, GroupId, LocalAddresses, PreviousRun,
-};
+use lvsmesh_core::vip_engine::{Engine, GroupEffect, GroupId, LocalAddresses, PreviousRun};
 use lvsmesh_core::vrrp::hand_back_requests::HandBacks;
-use lvsmesh_kernel::internal::bind_with_priority;
+use lvsmesh_kernel::bind_with_priority;
 use tokio::sync::watch;
 
 use super::datagrams::SparePaths;

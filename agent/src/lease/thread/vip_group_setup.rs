@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::vip_engine::internal::{
+use lvsmesh_core::vip_engine::{
     Cleanup, Group, GroupId, Input, LocalAddresses, fenced_ipv6_lifetime,
 };
 use lvsmesh_core::vrrp::hand_back_requests::HandBacks;
-use lvsmesh_kernel::internal::host_addresses;
+use lvsmesh_kernel::host_addresses;
 use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 
 use super::interface_poller::local_addresses;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::model::Attach;
-use lvsmesh_core::vip_engine::internal::Group;
+use lvsmesh_core::vip_engine::Group;
 use lvsmesh_kernel::egress_filter::Guarded;
 use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vip_engine::internal::{Engine, Group, GroupEffect, GroupId};
+use lvsmesh_core::vip_engine::{Engine, Group, GroupEffect, GroupId};
 use lvsmesh_core::vrrp::Advert;
 use tokio::sync::watch;
 

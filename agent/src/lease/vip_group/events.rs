@@ -1,6 +1,6 @@
 //! Logs and counts the events of a group.
 
-use lvsmesh_core::vip_engine::internal::{AddressClaim, AdvertFault, Event};
+use lvsmesh_core::vip_engine::{AddressClaim, AdvertFault, Event};
 
 use super::warnings::DisplayMac;
 use super::{GroupContext, VipGroup};

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use lvsmesh_core::model::Peers;
-use lvsmesh_core::vip_engine::internal::{AdvertKind, GroupEffect};
+use lvsmesh_core::vip_engine::{AdvertKind, GroupEffect};
 use lvsmesh_core::vrrp::packet::frame;
 use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE, group};
 

@@ -3,14 +3,14 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use lvsmesh_core::doctor::internal::STRANGER_REMEDY;
+use lvsmesh_core::doctor::STRANGER_REMEDY;
 use lvsmesh_core::doctor::network::vip_conflict_message;
-use lvsmesh_core::failover::internal::SenderId;
+use lvsmesh_core::failover::SenderId;
 use lvsmesh_core::model::{Attach, Peers};
 use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vip_engine::internal::{AddressClaim, Group, UnrelatedRouter};
+use lvsmesh_core::vip_engine::{AddressClaim, Group, UnrelatedRouter};
 use lvsmesh_core::vrrp::foreign_master_coexistence::State;
 use lvsmesh_core::vrrp::no_quorum_fallback;
 

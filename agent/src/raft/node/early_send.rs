@@ -15,7 +15,6 @@ impl<S: LogStore> Node<S> {
     /// # Errors
     ///
     /// As [`Node::flush`].
-    #[doc(hidden)]
     pub fn flush_and_send(
         &mut self,
         effects: &mut Vec<NodeEffect>,

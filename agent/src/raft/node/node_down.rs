@@ -37,7 +37,6 @@ impl<S: LogStore> Node<S> {
     /// # Errors
     ///
     /// As [`Node::flush`].
-    #[doc(hidden)]
     pub fn declare_down(&mut self, partner: NodeId) -> Result<Option<Vec<NodeEffect>>, StoreError> {
         let log = &self.raw.raft.raft_log;
         let unapplied = log.entries(log.applied() + 1, None, GetEntriesContext::empty(false));

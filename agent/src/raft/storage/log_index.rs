@@ -28,7 +28,6 @@ pub struct LogMetadata {
     pub snapshot_nodes: Vec<u64>,
     /// Terms of the entries after `truncated`, without a gap.
     pub terms: VecDeque<u64>,
-    #[doc(hidden)]
     pub declaration: Option<Declaration>,
 }
 

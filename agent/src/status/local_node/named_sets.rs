@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use lvsmesh_core::failover::internal::SetReport;
+use lvsmesh_core::failover::SetReport;
 use lvsmesh_core::model::SetName;
 use lvsmesh_proto::internal::v1::SetState;
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{TryPlan, holder_routes};
 use crate::change_preview::LiveDirectors;
-use crate::kernel_planner::internal::set_directors;
-use crate::model::internal::PoolIndex;
+use crate::kernel_planner::set_directors;
+use crate::model::PoolIndex;
 use crate::model::{NodeId, SetName, Vip};
 use crate::state::State;
 

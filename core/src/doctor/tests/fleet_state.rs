@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use crate::command::{Apply, AuditRecord, Candidate, Command, Drain, Override, Place, Verdict};
-use crate::doctor::internal::{LongLivedCertificate, check_leftovers, former_member_hint};
+use crate::doctor::{LongLivedCertificate, check_leftovers, former_member_hint};
 use crate::events::Kind;
 use crate::model::{Document, Fleet, Pool, RealServer, Role, Service, Vip};
 use crate::pki::operators::{Operator, OperatorRole};

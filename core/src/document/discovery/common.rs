@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::document::grammar::Findings;
 
 /// Valid path lengths in bytes (`PATH_MAX` minus the terminator).
-pub const FILE_PATH: RangeInclusive<usize> = 1..=4095;
+pub(crate) const FILE_PATH: RangeInclusive<usize> = 1..=4095;
 
 /// Valid lengths in bytes of a name, tag or prefix that is sent to a registry.
 const IDENTIFIER_LEN: RangeInclusive<usize> = 1..=255;

@@ -32,13 +32,13 @@ pub(crate) const DNS_RECORD: Keywords<DnsRecord> =
     Keywords { noun: "DNS record type", all: &DnsRecord::ALL, name: DnsRecord::name, planned: &[] };
 
 /// Valid lengths of a DNS name in bytes, as text without the trailing dot (RFC 1035 §2.3.4).
-pub const DNS_NAME: RangeInclusive<usize> = 1..=253;
+pub(crate) const DNS_NAME: RangeInclusive<usize> = 1..=253;
 
 /// Valid lengths of a DNS label in bytes (RFC 1035 §2.3.4).
-pub const DNS_LABEL: RangeInclusive<usize> = 1..=63;
+pub(crate) const DNS_LABEL: RangeInclusive<usize> = 1..=63;
 
 /// Valid values of the `weight` that a source assigns to discovered real servers.
-pub const FOUND_WEIGHT: RangeInclusive<u64> = 0..=65_535;
+pub(crate) const FOUND_WEIGHT: RangeInclusive<u64> = 0..=65_535;
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> DnsSource {
     let mut map = Map::open(at, &DNS_SOURCE, faults);

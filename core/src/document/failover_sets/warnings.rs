@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::held_groups;
 use crate::document::warnings::{summarize_names, truncate_warnings};
-use crate::model::internal::PoolIndex;
+use crate::model::PoolIndex;
 use crate::model::{Document, Failback, Forwarding, Listen, PoolSource, Service, SetName, Vip};
 
 pub(in crate::document) fn warnings(document: &Document) -> Vec<String> {

@@ -7,15 +7,15 @@ use std::time::Duration;
 pub const NAME: RangeInclusive<usize> = 1..=63;
 
 /// Valid interface name lengths in bytes (`IFNAMSIZ` minus the terminator).
-pub const INTERFACE: RangeInclusive<usize> = 1..=15;
+pub(crate) const INTERFACE: RangeInclusive<usize> = 1..=15;
 
-pub const PORT: RangeInclusive<u64> = 1..=65_535;
+pub(crate) const PORT: RangeInclusive<u64> = 1..=65_535;
 
 /// Valid firewall marks.
-pub const MARK: RangeInclusive<u64> = 1..=u32::MAX as u64;
+pub(crate) const MARK: RangeInclusive<u64> = 1..=u32::MAX as u64;
 
 /// Valid ports of services and real servers; 0 matches all ports.
-pub const PORT_OR_ALL: RangeInclusive<u64> = 0..=65_535;
+pub(crate) const PORT_OR_ALL: RangeInclusive<u64> = 0..=65_535;
 
 /// Valid real server weights. The kernel stores a weight as a signed integer (`struct ip_vs_dest`, `ip_vs.h`).
 pub const WEIGHT: RangeInclusive<u64> = 0..=i32::MAX as u64;

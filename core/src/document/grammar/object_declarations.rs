@@ -39,7 +39,6 @@ pub struct Key {
     /// The default as the manual shows it: a value in backticks, or a description. May be empty.
     pub default: &'static str,
     /// The value that the key has if it is omitted, if that is a constant.
-    #[doc(hidden)]
     pub default_value: Option<fn() -> Value>,
     /// A key that may be written instead of this one.
     pub alternative: Option<&'static Self>,

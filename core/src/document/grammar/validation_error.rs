@@ -22,7 +22,6 @@ impl std::fmt::Display for Fault {
 }
 
 /// The first faults of a document, and the number of all.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FirstFaults {
     pub faults: Vec<Fault>,

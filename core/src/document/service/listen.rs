@@ -12,7 +12,7 @@ pub(crate) const PROTOCOL: Keywords<Protocol> =
     Keywords { noun: "protocol", all: &Protocol::ALL, name: Protocol::name, planned: &[] };
 
 /// Valid numbers of port ranges in a firewall mark service.
-pub const MARKED_PORTS: RangeInclusive<usize> = 1..=64;
+pub(crate) const MARKED_PORTS: RangeInclusive<usize> = 1..=64;
 
 pub(super) fn read(map: &mut Map<'_, '_>) -> Listen {
     let port = map.optional("port", number(&PORT_OR_ALL));

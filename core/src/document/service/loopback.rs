@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use crate::document::grammar::Findings;
-use crate::model::internal::PoolIndex;
+use crate::model::PoolIndex;
 use crate::model::{Document, Forwarding, Pool, PoolSource, Service};
 
 const REMEDY: &str = "give that real server `forwarding: dr` and the service's port";

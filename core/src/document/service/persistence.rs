@@ -13,11 +13,11 @@ pub(crate) const ENGINE: Keywords<Engine> =
     Keywords { noun: "persistence engine", all: &Engine::ALL, name: Engine::name, planned: &[] };
 
 /// Valid persistence timeouts, in whole seconds. The maximum is ipvsadm's (`MAX_TIMEOUT`, 31 days).
-pub const PERSISTENCE: RangeInclusive<Duration> =
+pub(crate) const PERSISTENCE: RangeInclusive<Duration> =
     Duration::ZERO..=Duration::from_secs(31 * 24 * 3600);
 
 /// Valid IPv6 prefix lengths for persistence (`ip_vs_ctl.c`, `ip_vs_add_service`).
-pub const PERSISTENCE_PREFIX: RangeInclusive<u64> = 1..=128;
+pub(crate) const PERSISTENCE_PREFIX: RangeInclusive<u64> = 1..=128;
 
 pub(super) fn read(map: &mut Map<'_, '_>) -> Persistence {
     let default = Persistence::default();

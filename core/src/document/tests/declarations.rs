@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::every_key::{find, first_item, tree_for_each_key};
 use super::*;
-use crate::document::internal::added_violations;
+use crate::document::added_violations;
 use crate::model::{Check, CheckKind, Fleet, Pool, Service, Vip, VipRoute, text};
 
 /// Returns the nearest values below and above the range of `kind`, if it has one.

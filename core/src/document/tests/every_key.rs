@@ -6,7 +6,7 @@ use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
 
 use super::*;
-use crate::document::internal::added_violations;
+use crate::document::added_violations;
 
 /// Returns the first value of the key `MAP.KEY` in a tree.
 pub(super) fn find<'a>(

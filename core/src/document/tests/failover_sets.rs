@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use super::*;
 use crate::document::feature_level::{for_client, keep_hidden, needs};
-use crate::document::internal::{failover_set_faults, failover_set_warnings};
+use crate::document::{failover_set_faults, failover_set_warnings};
 use crate::model::{Member, NodeId, Role, SetName, Vip};
 
 /// Returns a tree with the group `web` in the default set and `db` in its own, after applying `changes`.

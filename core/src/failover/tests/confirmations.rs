@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::*;
-use crate::failover::internal::{
+use crate::failover::{
     Inquiries, Inquiry, ItemInquiries, ItemRecord, Neighbours, Question, Subject, Uplink,
 };
 

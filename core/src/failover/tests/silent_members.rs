@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::*;
-use crate::failover::internal::{Inquiries, Neighbours, Traffic, Uplink};
+use crate::failover::{Inquiries, Neighbours, Traffic, Uplink};
 
 const IPV4_PEER: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 2));
 const IPV6_PEER: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 2));

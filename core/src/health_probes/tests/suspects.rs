@@ -1,7 +1,7 @@
 //! Tests for hints, and the suspects that their probes find.
 
 use super::*;
-use crate::health_probes::internal::{Hint, HintedProbe, Suspects, watched_ports};
+use crate::health_probes::{Hint, HintedProbe, Suspects, watched_ports};
 use crate::model::{NodeId, Protocol};
 use crate::state::Parts;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::kernel_planner::internal::connection_expiry_warnings;
+use crate::kernel_planner::connection_expiry_warnings;
 
 const EXPIRE: &str = "expire_nodest_conn";
 const TEMPLATES: &str = "expire_quiescent_template";

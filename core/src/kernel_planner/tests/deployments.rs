@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::discovery::merge_discovery_result;
-use crate::kernel_planner::internal::{UndrainOutlook, servers_still_needed};
+use crate::kernel_planner::{UndrainOutlook, servers_still_needed};
 
 fn servers(last_octets: &[u8]) -> Vec<RealServer> {
     last_octets.iter().map(|it| real_server_at(*it, 1)).collect()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::kernel_planner::internal::{
+use crate::kernel_planner::{
     Holdings, blocked_vips, is_forwarded_to, missing_role_warnings, undeclared_address_faults,
 };
 use crate::model::SetName;

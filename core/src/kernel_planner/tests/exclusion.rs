@@ -1,7 +1,7 @@
 //! Tests for the VIPs that an excluded director blocks, and for when it starts to.
 
 use super::*;
-use crate::kernel_planner::internal::{Exclusion, blocked_vips};
+use crate::kernel_planner::{Exclusion, blocked_vips};
 use crate::model::SetName;
 use crate::time::Mono;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::kernel_planner::internal::{
+use crate::kernel_planner::{
     Holdings, node_needs_table, paused_sync_warning, plan_node_holding, vip_group_of,
 };
 use crate::model::SetName;

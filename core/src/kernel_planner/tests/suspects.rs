@@ -130,7 +130,6 @@ fn suspect_counts_for_no_quorum_and_its_clearing_starts_no_slow_start() {
     let events: Vec<_> = fleet.state.events().all().map(|event| event.kind.name()).collect();
     assert_eq!(events, ["real-server-suspect", "real-server-cleared"]);
     assert_eq!(fleet.state.events().last_notified(), 0);
-    assert_eq!(fleet.state.events().clone().readable_at(6).all().len(), 0);
 }
 
 #[test]

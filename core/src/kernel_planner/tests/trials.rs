@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::document::tests::arbitrary;
-use crate::kernel_planner::internal::{blocked_vips, plan_node_holding};
+use crate::kernel_planner::{blocked_vips, plan_node_holding};
 use crate::service_health::Facts;
 use crate::service_registration::desired_entries;
 

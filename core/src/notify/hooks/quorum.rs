@@ -15,7 +15,6 @@ impl Quorum {
 }
 
 /// Formats a service's name as keepalived does.
-#[doc(hidden)]
 #[must_use]
 pub fn keepalived_service_name(key: &ServiceKey) -> String {
     match key {
@@ -32,7 +31,6 @@ pub struct NotifiedQuorums(BTreeMap<ServiceKey, bool>);
 
 impl NotifiedQuorums {
     /// Like [`Self::next`], but forgets the `muted` services, so that their state is reported when that ends.
-    #[doc(hidden)]
     pub fn next_except(
         &mut self,
         mut quorums: Vec<Quorum>,

@@ -15,8 +15,7 @@ use crate::plan::router_advertisements::{self, is_accept_ra};
 
 /// Operations and ownership changes for addresses and sysctls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
-pub struct HostDiff {
+pub(crate) struct HostDiff {
     /// Sysctl writes that set the desired values.
     pub raises: Vec<Op>,
     /// Operations that add VIPs to `lo`. They run only after the ARP sysctls are set (`raises`), or the machine would
@@ -38,7 +37,6 @@ pub struct HostDiff {
     /// Desired changes that cannot be made yet, each with the reason.
     pub withheld: Vec<String>,
     /// The marks of the ownership record, with the addresses that have been found since.
-    #[doc(hidden)]
     pub found: Found,
 }
 
@@ -48,8 +46,7 @@ pub struct HostDiff {
 /// Addresses on interfaces other than `lo` are managed by the lease. They stay in the kernel and in the ownership
 /// record.
 #[must_use]
-#[doc(hidden)]
-pub fn diff(
+pub(crate) fn diff(
     observed: &Observed,
     real_server: &RealServerConfig,
     director: &DirectorSettings,
@@ -97,8 +94,7 @@ pub fn diff(
 
 /// Lists the operations that remove all owned addresses and restore all changed sysctls.
 #[must_use]
-#[doc(hidden)]
-pub fn teardown(observed: &Observed, owned: &Owned, source: &str) -> HostDiff {
+pub(crate) fn teardown(observed: &Observed, owned: &Owned, source: &str) -> HostDiff {
     let mut out = HostDiff { found: owned.found.clone(), ..HostDiff::default() };
     diff_sysctls(&mut out, observed, &BTreeMap::new(), owned, source);
     for address in observed.addresses.iter().filter(|address| is_owned(address, owned)) {
@@ -149,7 +145,6 @@ pub fn address_fault(
 
 /// Returns the VIPs that a director in responder mode cannot hold, each with the reason.
 #[must_use]
-#[doc(hidden)]
 pub fn address_faults(
     observed: &Observed,
     settings: &DirectorSettings,

@@ -6,8 +6,7 @@ use crate::plan::firewall_marks::{Marks, ObservedMarks, TABLE};
 
 /// Returns the operation, if any, that makes the nftables table match `desired`.
 #[must_use]
-#[doc(hidden)]
-pub fn diff(
+pub(crate) fn diff(
     observed: &ObservedMarks,
     desired: &Marks,
     is_owned: bool,

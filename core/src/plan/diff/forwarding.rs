@@ -5,8 +5,7 @@ use crate::plan::forwarding::OwnedPaths;
 
 /// Operations and ownership changes for tunnels and NAT return routes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
-pub struct PathDiff {
+pub(crate) struct PathDiff {
     /// Setup operations, in order. They run before any VIP is added.
     pub prepare: Vec<Op>,
     /// Removal operations, in order. They run after VIPs are removed.

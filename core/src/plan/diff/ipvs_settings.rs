@@ -9,8 +9,7 @@ use crate::plan::observed_kernel_state::Owned;
 
 /// Operations and ownership changes for the global IPVS settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
-pub struct GlobalsDiff {
+pub(crate) struct GlobalsDiff {
     /// Operations that set or restore timeouts.
     pub timeouts: Vec<Op>,
     /// Operations that stop sync daemons. They run before `starts`.
@@ -34,8 +33,7 @@ pub struct GlobalsDiff {
 /// Never stops a daemon that another program started, because it may be keepalived's. If `observed` is `None`, returns
 /// no operations and keeps the ownership record.
 #[must_use]
-#[doc(hidden)]
-pub fn diff(
+pub(crate) fn diff(
     observed: Option<&Globals>,
     desired: &WantedGlobals,
     owned: &Owned,

@@ -10,8 +10,7 @@ use crate::plan::ipvs_table::{
 
 /// Operations and ownership changes for the IPVS table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
-pub struct TableDiff {
+pub(crate) struct TableDiff {
     /// Operations that add or change services.
     pub services: Vec<Op>,
     /// Operations that add real servers or update them with a non-zero weight.
@@ -36,8 +35,7 @@ pub struct TableDiff {
 ///
 /// Services outside `extent` are skipped: they keep their ownership and are not reported as foreign.
 #[must_use]
-#[doc(hidden)]
-pub fn diff(
+pub(crate) fn diff(
     extent: &Extent,
     observed: Option<&Table>,
     desired: &Table,

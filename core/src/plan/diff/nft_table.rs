@@ -4,8 +4,7 @@ use crate::plan::action::{Action, Op};
 
 /// Operations and ownership changes for an nftables table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
-pub struct NftTableDiff {
+pub(crate) struct NftTableDiff {
     /// The operation, if any, that replaces or deletes the nftables table.
     pub ops: Vec<Op>,
     /// Whether to record the table as owned before the operation.

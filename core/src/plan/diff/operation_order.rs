@@ -51,8 +51,7 @@ pub struct Plan {
 
 /// Combines the partial diffs into one ordered plan.
 #[must_use]
-#[doc(hidden)]
-pub fn assemble(
+pub(crate) fn assemble(
     table: TableDiff,
     host: HostDiff,
     globals: GlobalsDiff,

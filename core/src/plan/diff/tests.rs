@@ -14,9 +14,9 @@ use proptest::prelude::*;
 
 use super::firewall_marks::tests as marks_of;
 use crate::model::Protocol;
-use crate::plan::internal::{ConntrackAction, ConntrackRules, ObservedConntrack};
 use crate::plan::ipvs_settings::WantedGlobals;
 use crate::plan::*;
+use crate::plan::{ConntrackAction, ConntrackRules, ObservedConntrack};
 
 const ARP_IGNORE: &str = "net/ipv4/conf/all/arp_ignore";
 const ARP_ANNOUNCE: &str = "net/ipv4/conf/all/arp_announce";
@@ -256,7 +256,7 @@ fn arb_observed() -> impl Strategy<Value = Observed> {
 fn arb_globals() -> impl Strategy<Value = Globals> {
     let timeouts = (1u32..4, 1u32..4, 1u32..4);
     (timeouts, option::of(arb_daemon())).prop_map(|((tcp, tcp_fin, udp), daemon)| Globals {
-        timeouts: globals::Timeouts { tcp, tcp_fin, udp },
+        timeouts: crate::plan::ipvs_settings::Timeouts { tcp, tcp_fin, udp },
         daemons: daemon
             .map(|daemon| SyncDaemon { max_length: 1472, ..daemon })
             .into_iter()

@@ -40,7 +40,6 @@ fn has_good_read(result: &Discovered, replicated: &State) -> bool {
 
 impl Journal {
     /// Returns the recorded changes of a holder, each with its time.
-    #[doc(hidden)]
     pub fn moves(&self) -> impl Iterator<Item = (u64, Command)> {
         self.pending.iter().filter_map(|pending| {
             let Command::Seen(facts) = &pending.command else { return None };
@@ -51,7 +50,6 @@ impl Journal {
     }
 
     /// Adds another journal's [moves](Self::moves), unless the events have them already.
-    #[doc(hidden)]
     pub fn adopt_moves(&mut self, replicated: &State, mut moves: Vec<(u64, Command)>) {
         let mut view = self.view(replicated);
         moves.retain(|(unix_ms, command)| {
@@ -68,7 +66,6 @@ impl Journal {
 
     /// Adopts the good results among the partner's [net changes](Self::net_effect_commands). `doubted` are the servers
     /// that were down when the two met again. Returns those that this brings back, or `None` if nothing changes.
-    #[doc(hidden)]
     pub fn adopt_results(
         &mut self,
         replicated: &State,

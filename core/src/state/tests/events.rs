@@ -177,10 +177,7 @@ fn flapping_real_server_evicts_no_other_event_from_cluster_version_8() {
             numbers(fleet.state.events()),
             Vec::from_iter(older.into_iter().chain(2002..=3001))
         );
-        assert_eq!(
-            numbers(&fleet.state.events().clone().readable_at(7)),
-            Vec::from_iter(2002..=3001)
-        );
+
         assert_eq!(
             fleet.state.history_start_ms(),
             Some(start_ms + 1001),
@@ -233,10 +230,6 @@ fn each_failover_set_has_its_own_holder_events_alert_and_history() {
             "{unix_ms}"
         );
     }
-    let older = fleet.state.events().clone().readable_at(5);
-    let moves = older.all().filter(|it| it.holder_set().is_some()).map(ToString::to_string);
-    assert_eq!(moves.collect::<Vec<_>>(), ["a holds the VIPs"]);
-    assert!(older.reported_state().set_holders.is_empty());
 
     fleet.apply_command(apply_document_command(document(&[3]), None));
     let reported = fleet.state.events().reported_state();
@@ -262,9 +255,6 @@ fn trial_records_the_other_routers_moves_and_none_of_the_idle_holder() {
     for (fact, expected) in steps {
         assert_eq!(fleet.apply_and_collect_events(1, Command::Seen(vec![fact])), expected);
     }
-    assert_eq!(Command::Seen(vec![served("a")]).level(), 10);
-    let for_older_release = fleet.state.events().clone().readable_at(9);
-    assert_eq!(for_older_release.trial_server("web"), None);
 
     fleet.apply_command(apply_document_command(document(&[3]), None));
     assert!(!fleet.state.is_news(&holder_fact(B, "")), "the end of the trial moves nothing");

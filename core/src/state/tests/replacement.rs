@@ -33,7 +33,6 @@ fn replacement_has_an_event_and_the_replaced_machine_gets_no_traffic() {
             "node web was replaced: a machine at 192.0.2.4:7400 took the place of the one at 192.0.2.3:7400",
         ]
     );
-    assert_eq!(replacements(&fleet.state.events().clone().readable_at(5)), [""; 0]);
 
     fleet.apply_command(admit_real_server_at(3));
     assert!(!fleet.state.has_left(server(3).address), "it has joined again");

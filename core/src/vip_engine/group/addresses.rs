@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Group;
-use crate::failover::internal::SenderId;
+use crate::failover::SenderId;
 use crate::model::Vip;
 use crate::packet::arp::Mac;
 use crate::time::Mono;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::Group;
 use super::routers::UnrelatedRouter;
 use super::unleased::Sender;
-use crate::failover::internal::SenderId;
+use crate::failover::SenderId;
 use crate::model::{Checksum, Peers, VrrpVersion};
 use crate::time::Mono;
 use crate::vip_engine::context::Context;

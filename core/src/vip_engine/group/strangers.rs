@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Group;
-use crate::failover::internal::{SenderId, is_virtual_mac};
+use crate::failover::{SenderId, is_virtual_mac};
 use crate::model::NodeId;
 use crate::packet::arp::Mac;
 use crate::time::Mono;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::adverts::ForeignAdvert;
 use super::{Group, GroupState};
-use crate::failover::internal::SenderId;
+use crate::failover::SenderId;
 use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::GroupEffect;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Group;
 use super::claim::{Awaiting, Claim};
-use crate::failover::internal::SenderId;
+use crate::failover::SenderId;
 use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::{AdvertKind, Event, GroupEffect};

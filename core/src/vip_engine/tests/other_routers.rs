@@ -1,7 +1,7 @@
 //! Routers outside the fleet that use the group's VRID.
 
 use super::*;
-use crate::failover::internal::SenderId;
+use crate::failover::SenderId;
 use crate::model::Auth;
 
 fn unrelated_advert() -> Advert {

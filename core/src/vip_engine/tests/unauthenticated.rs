@@ -1,7 +1,7 @@
 //! Adverts that fail authentication.
 
 use super::*;
-use crate::failover::internal::SenderId;
+use crate::failover::SenderId;
 use crate::model::{Auth, VrrpVersion};
 use crate::packet::arp::Mac;
 

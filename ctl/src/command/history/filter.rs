@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use lvsmesh_core::document::{Change, Detail, Effect};
-use lvsmesh_core::released_text::internal::AuditedCommand;
+use lvsmesh_core::released_text::AuditedCommand;
 use lvsmesh_proto::v1::{Act, HistoryResponse, NodeStatus, Revision};
 
 use crate::completion_argument_kinds::Names;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_common::internal::scripts::{ConfiguredScript, Refusal};
+use lvsmesh_common::scripts::{ConfiguredScript, Refusal};
 use lvsmesh_interop::agent_config::{Entry, User};
 use lvsmesh_interop::import::Import;
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::released_text::internal::rolled_back_revision;
+use lvsmesh_core::released_text::rolled_back_revision;
 use lvsmesh_proto::v1;
 use tonic::{Code, Response};
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::model::text;
-use lvsmesh_core::released_text::internal::rolled_back_revision;
+use lvsmesh_core::released_text::rolled_back_revision;
 use lvsmesh_proto::v1::{StatusRequest, StatusResponse};
 
 use super::ChangeOptions;

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use lvsmesh_core::model::{Attach, Document, MAIN_TABLE, Vip};
-use lvsmesh_core::vip_engine::internal::prefix_candidates;
+use lvsmesh_core::vip_engine::prefix_candidates;
 
 use super::interpret::{DirectorConfig, VrrpInstance};
 use crate::import::behaviour_differences::abbreviate_list;

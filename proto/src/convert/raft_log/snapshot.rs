@@ -33,7 +33,7 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
 /// Encodes as much of the state as a client of feature level `client_level` can decode. If any revision uses a newer
 /// document key, only the current revision is kept, without such keys.
 pub(crate) fn encode_snapshot_for_level(client_level: u32, state: &State) -> Vec<u8> {
-    let events = state.events().clone().readable_at(client_level);
+    let events = state.events().clone();
     let mut parts = Parts { version: client_level, events, ..state.parts() };
     let earlier = parts.history.earlier().map(|earlier| &earlier.document.new);
     if earlier.chain([&**state.declared_document()]).any(|document| level(document) > client_level)

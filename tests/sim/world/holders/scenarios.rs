@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lvsmesh_core::failover::Loss;
 use lvsmesh_core::model::{Attach, Coexist, Vip};
-use lvsmesh_core::vip_engine::internal::GroupId;
+use lvsmesh_core::vip_engine::GroupId;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
 use super::SECOND;

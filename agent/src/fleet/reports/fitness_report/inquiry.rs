@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use lvsmesh_core::failover::internal::{Inquiry, Question, Subject};
+use lvsmesh_core::failover::{Inquiry, Question, Subject};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::Mono;
 use lvsmesh_proto::internal::v1::question::Subject as WireSubject;

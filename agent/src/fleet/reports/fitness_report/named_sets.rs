@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use lvsmesh_core::director_ranking::{Fitness, Programs, Score};
-use lvsmesh_core::failover::internal::SetReport;
+use lvsmesh_core::failover::SetReport;
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::lease::wire::fleet_hash;
 use lvsmesh_core::model::{Document, SetName};

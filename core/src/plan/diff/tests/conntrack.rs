@@ -1,7 +1,7 @@
 //! The nftables table for `notrack` and source NAT, and its order relative to the other operations.
 
 use super::*;
-use crate::plan::internal::{CONNTRACK_SYSCTL, Selector, SourceNatRule};
+use crate::plan::{CONNTRACK_SYSCTL, Selector, SourceNatRule};
 
 const SERVICE: ServiceKey = ServiceKey::Mark { ipv6: false, mark: 7 };
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::super::*;
 use crate::command::{Apply, Candidate, Command};
 use crate::director_ranking::Programs;
-use crate::failover::internal::{SetConfig, SetReport};
 use crate::failover::{Controller, FleetView, Local, NodeView, TICK};
+use crate::failover::{SetConfig, SetReport};
 use crate::model::{Document, Role, SetName};
 use crate::state::State;
 

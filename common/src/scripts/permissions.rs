@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::writers::{self, is_sticky};
-use crate::internal::shell::quote;
+use crate::shell::quote;
 
 /// The `PATH` of started programs. They inherit nothing from the agent's environment, which contains systemd's sockets.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::{Gid, Group, User};
 
-use crate::internal::shell::quote;
+use crate::shell::quote;
 
 /// The kernel's limit on symbolic links in one path lookup.
 const MAX_LINKS: usize = 40;

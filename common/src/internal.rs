@@ -1,4 +1,0 @@
-//! Items that only this workspace uses. They may change in any release.
-
-pub mod scripts;
-pub mod shell;

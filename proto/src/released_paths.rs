@@ -1,4 +1,0 @@
-//! Names and paths of earlier releases. Nothing in this repository uses them.
-
-pub(crate) mod aliases;
-mod wrappers;
