@@ -7,6 +7,7 @@
 mod auto_join;
 mod error;
 mod first_start;
+mod older_members;
 mod optional_listener;
 mod preflight;
 mod reload;
@@ -73,7 +74,7 @@ use crate::pki::key_store::KeyStore;
 use crate::pki::lease_keyring::LeaseKeyring;
 use crate::raft::applied_index::AppliedIndex;
 use crate::raft::transport::Origin;
-use crate::raft::{self, RaftConfig, RaftError};
+use crate::raft::{self, RaftError};
 use crate::reconcile::NodeReport;
 use crate::scripts::Runner;
 use crate::setup::bootstrap::{self, BootstrapError};
@@ -175,6 +176,9 @@ impl Agent {
             None => None,
         };
         let sessions = web_ui::open_sessions(config, &identity.fleet, credentials.is_some())?;
+        let store = raft::open_log(&bootstrap::log_path(&config.data_dir))?;
+        let connector = Connector::new(credentials.clone());
+        older_members::check(&store, (identity.id, identity.epoch), &connector).await?;
         let kernel = Linux::open()?;
         if config.roles.contains(&Role::Director) {
             warn_without_ipvs().await;
@@ -185,7 +189,7 @@ impl Agent {
             .map_err(system_error("open the applied index file"))?;
         let guard = start_guard(config).await?;
 
-        let connector = Connector::new(credentials.clone()).with_routes(PeerRoutes::default());
+        let connector = connector.with_routes(PeerRoutes::default());
         let (inputs, receiver) =
             lease::queue().map_err(system_error("create the lease thread's queue"))?;
         let incarnation = generate_incarnation()?;
@@ -197,15 +201,9 @@ impl Agent {
             address: config.advertise.grpc,
         };
         let (outbox, transport) = raft::transport::transport(origin, connector.clone());
-        let log_path = bootstrap::log_path(&config.data_dir);
         let lease_inputs = inputs.clone();
         let send_to_lease = Box::new(move |input| lease_inputs.send(input));
-        let (raft, raft_thread) = raft::spawn(
-            &RaftConfig { log: log_path, priority: 0 },
-            applied_index,
-            send_to_lease,
-            outbox,
-        )?;
+        let (raft, raft_thread) = raft::spawn(store, applied_index, send_to_lease, outbox)?;
         let channels =
             Channels::new(connector.with_authenticator(raft.authenticator(identity.epoch)));
         let timeouts = Timeouts::from(&config.beat.timing);

@@ -30,14 +30,12 @@ use lvsmesh_core::command::{Command, Discovered, SourceStatus};
 use lvsmesh_core::discovery::last_reported_unhealthy;
 use lvsmesh_core::discovery::{
     RecentAnswers, Safeguards, Warnings, drain_for_maintenance, filter_usable_real_servers,
-    note_unhealthy,
 };
 use lvsmesh_core::kernel_planner::{discovery_pause, servers_awaiting_setup, servers_still_needed};
 use lvsmesh_core::model::text::shorten_message;
 use lvsmesh_core::model::{Discovery, Guard, PoolSource, RealServer};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
-use lvsmesh_core::version::Feature;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
@@ -350,16 +348,9 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
             state.document(),
         );
         // A removed server is draining, not down.
-        let unhealthy = &unhealthy - &outcome.discovered.unlisted;
-        note_unhealthy(
-            &mut outcome.discovered,
-            &unhealthy,
-            None,
-            state.allows(Feature::UnhealthyInstances),
-        );
-        if !state.allows(Feature::ConnectionExpiry) {
-            outcome.discovered.unlisted.clear();
-        }
+        let listed = outcome.discovered.real_servers.iter().map(RealServer::socket_addr);
+        let listed = listed.filter(|it| !outcome.discovered.unlisted.contains(it));
+        outcome.discovered.unhealthy.extend(listed.filter(|it| unhealthy.contains(it)));
         let flapping = outcome.restless.iter().map(|address| {
             format!("{address} is flapping, and gets new connections once it is stable")
         });

@@ -25,7 +25,7 @@ mod status;
 pub mod storage;
 pub mod transport;
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::thread::JoinHandle;
 
 use applied_index::AppliedIndex;
@@ -35,37 +35,51 @@ pub use driver::{NotifyLease, Outbound};
 pub use error::{BadBatch, ProposeError, RaftError};
 pub use handle::RaftHandle;
 pub use inbox::Directive;
+use lvsmesh_core::state::State;
+use state_machine::StateMachine;
 pub use status::{Applied, RaftStatus};
+use storage::{LogStore, RedbStore};
 
-/// Startup configuration of the Raft thread.
-#[derive(Clone, Debug)]
-pub struct RaftConfig {
-    /// Path of the log, created by `initial_log::bootstrap_with_document` or [`initial_log::join`].
-    pub log: PathBuf,
-    /// Election priority. A voter with a higher priority rejects this node unless this node's log is newer.
-    pub priority: i64,
+/// Opens the log for [`spawn`].
+///
+/// # Errors
+///
+/// If the log cannot be opened, or has lost entries.
+pub(crate) fn open_log(path: &Path) -> Result<RedbStore, RaftError> {
+    let store = RedbStore::open_allowing_read_only(path)?;
+    disk_health::check_not_regressed(&store)?;
+    Ok(store)
 }
 
-/// Opens the log, restores the state and starts the Raft thread. The returned handle already has the restored state.
+/// Returns the state after the stored entry `last`, as a starting agent would restore it.
+///
+/// # Errors
+///
+/// If the log cannot be read or decoded.
+pub(crate) fn stored_state(store: &impl LogStore, last: u64) -> Result<State, RaftError> {
+    let mut machine = StateMachine::default();
+    machine.replay(node::read_stored_log(store, last)?, u64::MAX)?;
+    Ok(machine.state().clone())
+}
+
+/// Restores the state and starts the Raft thread. The returned handle already has the restored state.
 ///
 /// The thread exits after [`RaftHandle::shutdown`] or a fatal error, which closes the handle's channels. A failed log
 /// write is retried until it succeeds; see [`RaftHandle::fault`].
 ///
 /// # Errors
 ///
-/// If the log cannot be opened or read, or the thread cannot be spawned.
+/// If the log cannot be read, or the thread cannot be spawned.
 pub fn spawn(
-    config: &RaftConfig,
+    store: RedbStore,
     applied_index: AppliedIndex,
     notify_lease: NotifyLease,
     outbound: impl Outbound,
 ) -> Result<(RaftHandle, JoinHandle<Result<(), RaftError>>), RaftError> {
-    let store = storage::RedbStore::open_allowing_read_only(&config.log)?;
-    disk_health::check_not_regressed(&store)?;
     driver::spawn(
         store,
         Some(applied_index),
-        config.priority,
+        0,
         driver::Compaction::default(),
         notify_lease,
         outbound,

@@ -39,7 +39,6 @@ use lvsmesh_core::peer_identity::SECOND_INIT;
 use lvsmesh_core::released_text::PeerError;
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::status::{Severity, SyncState};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
@@ -101,7 +100,7 @@ fn fleet_status_at(
     };
     let sign_of_life = |id: NodeId| liveness_evidence(&impact.fleet_view, responses, id);
     let to_node_status = |member: &Member| v1::NodeStatus {
-        may_declare_down: sole_voter::may_declare_down(state, raft, member.id)
+        may_declare_down: sole_voter::may_declare_down(raft, member.id)
             && responses.get(&member.id).is_none_or(Result::is_err)
             && sign_of_life(member.id).is_none(),
         stop_outage: Some(
@@ -474,14 +473,6 @@ fn blocked_rotation_warnings(state: &State, responses: &NodeResponses) -> Vec<St
         lines.push(format!(
             "CA rotation is blocked until {} is back or removed: see `lvsctl ca status`",
             unreachable_nodes.join(", ")
-        ));
-    }
-    if let Some(removed) =
-        state.departed().last().filter(|_| !state.allows(Feature::LeaseKeyRotation))
-    {
-        lines.push(format!(
-            "removed node {} still knows the lease key: upgrade every node and run `lvsctl upgrade finalize` to rotate it",
-            removed.name
         ));
     }
     lines

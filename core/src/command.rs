@@ -21,7 +21,6 @@ pub use overrides::{Override, Verdict};
 pub use route_report::{Announcement, Export, Route, RouteReport};
 pub use slow_start::{FULL_WEIGHT_TENTHS, SlowStartStep};
 
-use crate::document::feature_level::level;
 use crate::events::Fact;
 use crate::fleet_id::FleetId;
 use crate::health::Unhealthy;
@@ -30,7 +29,6 @@ use crate::pki::ca_rotation::RotationStep;
 use crate::pki::join_tokens::{MAX_TOKENS, Token, TokenRefusal};
 use crate::pki::lease_keys::KeyStep;
 use crate::pki::operators::{MAX_OPERATORS, Operator};
-use crate::version::{Feature, OLDEST};
 
 /// The payload of a log entry. Applying it is total and deterministic; see [`crate::state::State::apply`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,8 +42,8 @@ pub enum Command {
     /// Remove a machine from the fleet.
     Remove {
         name: NodeName,
-        /// Whether the node's addresses get no traffic until they are re-added to a pool. False below cluster
-        /// version 3.
+        /// Whether the node's addresses get no traffic until they are re-added to a pool. False only in
+        /// entries of cluster version 2.
         vacates: bool,
     },
     /// Admit a machine that presented a join token.
@@ -154,74 +152,6 @@ pub enum Command {
     Suspect(Vec<HealthChange>),
 }
 
-impl Command {
-    /// Returns the feature level that a node must support to apply the command identically to other nodes.
-    #[must_use]
-    pub fn level(&self) -> u32 {
-        let delta = |amend: &Amend| level(&amend.amendment.new).max(Feature::Deltas.level());
-        match self {
-            Self::Discovered(discovered) if !discovered.unlisted.is_empty() => {
-                Feature::ConnectionExpiry.level()
-            }
-            Self::Discovered(discovered) if !discovered.unhealthy.is_empty() => {
-                Feature::UnhealthyInstances.level()
-            }
-            Self::AddOperator { operator, .. } if operator.start_ms.is_some() => {
-                Feature::OperatorLifetimes.level()
-            }
-            Self::AddOperator { operator, .. } if operator.ahead_by.is_some() => {
-                Feature::RenewalAtRotation.level()
-            }
-            Self::Admit(_)
-            | Self::Remove { vacates: false, .. }
-            | Self::Health(_)
-            | Self::Discovered(_) => OLDEST,
-            Self::Apply(apply) => level(&apply.document),
-            Self::Amend(amend) => delta(amend),
-            Self::Try(change) => delta(&change.amend).max(Feature::Rollback.level()),
-            Self::Trial { .. } => Feature::Rollback.level(),
-            Self::Remove { vacates: true, .. } => Feature::Vacating.level(),
-            Self::Drain { .. } | Self::Rebooted { .. } => Feature::Drains.level(),
-            Self::Shares(_) | Self::Ratings(_) => Feature::Level3Keys.level(),
-            Self::Override { .. } | Self::EndOverrides { .. } => Feature::Overrides.level(),
-            Self::Ready(report) => report.level(),
-            Self::Reports(reports) => {
-                reports.iter().map(Readiness::level).fold(Feature::Deltas.level(), u32::max)
-            }
-            Self::LeaseKey(_) => Feature::LeaseKeyRotation.level(),
-            Self::Enrol(_)
-            | Self::CreateToken { .. }
-            | Self::RevokeToken { .. }
-            | Self::AddOperator { .. }
-            | Self::RevokeOperator { .. }
-            | Self::Authority(_) => Feature::OwnCa.level(),
-            Self::Seen(facts) => facts
-                .iter()
-                .map(Fact::required_feature_level)
-                .fold(Feature::Events.level(), u32::max),
-            Self::Asked { command, .. } => {
-                command.as_deref().map_or(OLDEST, Self::level).max(Feature::Audit.level())
-            }
-            Self::Routes { .. } | Self::DrainDirector { .. } => Feature::RoutedVips.level(),
-            Self::Finalize { level } => *level,
-            Self::SetFleetId(_) => Feature::FleetId.level(),
-            Self::Suspect(_) => Feature::Suspects.level(),
-            Self::Merge(merge) => merge
-                .changes
-                .iter()
-                .map(|it| it.command.level())
-                .fold(Feature::JournalMerge.level(), u32::max),
-        }
-    }
-
-    /// Whether a fleet of that cluster version may write the command to its log.
-    #[must_use]
-    pub fn is_allowed_at(&self, cluster_version: u32) -> bool {
-        let inner = if let Self::Asked { command: Some(inner), .. } = self { inner } else { self };
-        matches!(inner, Self::Finalize { .. }) || self.level() <= cluster_version
-    }
-}
-
 /// A complete desired state and its author.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Apply {
@@ -298,8 +228,8 @@ pub struct Readiness {
     pub digest: u64,
     /// `None` if the settings are applied and verified; otherwise a one-line reason.
     pub fault: Option<String>,
-    /// The fault, if any, of each VIP, tunnel, port, rule and route, by [key](crate::plan::RealServerSide::items). From
-    /// cluster version 4, this replaces `fault`, so that a fault affects only the services that use the item. If
+    /// The fault, if any, of each VIP, tunnel, port, rule and route, by [key](crate::plan::RealServerConfig::items).
+    /// This replaces `fault`, so that a fault affects only the services that use the item. If
     /// `None`, `fault` applies to all items.
     pub items: Option<BTreeMap<u64, Option<String>>>,
 }
@@ -315,10 +245,6 @@ impl Readiness {
     #[must_use]
     pub fn is_adopted(&self) -> bool {
         *self == Self::adopted(self.node)
-    }
-
-    fn level(&self) -> u32 {
-        if self.items.is_some() { Feature::ItemReadiness.level() } else { OLDEST }
     }
 }
 
@@ -347,8 +273,8 @@ pub struct Discovered {
     pub unlisted: BTreeSet<SocketAddr>,
     /// The real servers of an earlier source or static list that the current source has never listed.
     ///
-    /// Older agents drop this field, so replicas may differ in it. Only proposals may depend on it, and never the
-    /// outcome of an entry.
+    /// Stored snapshots may lack this field, so replicas may differ in it. Only proposals may depend on it, and never
+    /// the outcome of an entry.
     pub inherited: BTreeSet<SocketAddr>,
 }
 

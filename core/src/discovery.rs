@@ -13,7 +13,7 @@ mod warnings;
 
 pub use reported_health::last_reported_unhealthy;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use crate::command::{Discovered, SourceStatus};
 use crate::model::{Document, RealServer};
@@ -102,25 +102,6 @@ pub fn merge_discovery_result(
         unhealthy: BTreeSet::new(),
         unlisted: BTreeSet::new(),
         inherited: BTreeSet::new(),
-    }
-}
-
-/// Marks the real servers that the source reports as unhealthy. A stale source keeps its last report. If the cluster
-/// version cannot record health (`can_record_health` is false), they get weight 0 instead.
-pub fn note_unhealthy(
-    next: &mut Discovered,
-    reported: &BTreeSet<SocketAddr>,
-    last: Option<&Discovered>,
-    can_record_health: bool,
-) {
-    let stale = last.filter(|_| next.status != SourceStatus::Synced);
-    let reported = stale.map_or(reported, |last| &last.unhealthy);
-    for server in next.real_servers.iter_mut().filter(|it| reported.contains(&it.socket_addr())) {
-        if can_record_health {
-            next.unhealthy.insert(server.socket_addr());
-        } else {
-            server.weight = 0;
-        }
     }
 }
 

@@ -34,7 +34,8 @@ mod tests;
 mod weight_explanation;
 mod weights;
 
-pub use connection_expiry::{EXPIRE_NODEST_CONN, connection_expiry_warnings};
+pub use connection_expiry::EXPIRE_NODEST_CONN;
+pub use connection_expiry::connection_expiry_warnings;
 pub use deployments::{UndrainOutlook, servers_still_needed};
 pub use director_settings::implied_sysctls;
 pub use directors_in_pools::{

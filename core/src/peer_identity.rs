@@ -19,11 +19,11 @@ pub struct NodeCertificate {
     pub name: String,
     /// Fingerprint of the node's public key.
     pub key: [u8; 32],
-    /// The node ID in the certificate. Only the built-in CA of 0.3.0 and later includes it.
+    /// The node ID in the certificate. An external CA does not include it.
     pub node: Option<NodeId>,
 }
 
-/// The identity that a peer claims. Agents before 0.3.0 send their ID and epoch only in Raft batches and greetings.
+/// The identity that a peer claims.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claim {
     /// `None` if the peer has not applied a fleet ID.
@@ -66,8 +66,6 @@ pub enum PeerRole {
     Departing,
     /// A node admitted by a log entry that this node has not applied yet. It may be the leader.
     Unapplied,
-    /// An agent before 0.3.0 in a fleet without TLS.
-    Anonymous,
 }
 
 /// A peer that passed the checks.
@@ -121,7 +119,7 @@ impl Identified {
     /// Whether the peer may call director-only RPCs.
     #[must_use]
     pub const fn is_director(self) -> bool {
-        matches!(self.role, PeerRole::Director | PeerRole::Anonymous)
+        matches!(self.role, PeerRole::Director)
     }
 }
 
@@ -161,9 +159,10 @@ impl FleetView {
         let Some(id) = claimed.or(certified_id).or_else(|| find_by_name().map(|member| member.id))
         else {
             return match certificate {
-                None => Ok(Identified { node: None, role: PeerRole::Anonymous }),
-                Some(_) if self.up_to_date => Err(Mismatch::Unassigned),
-                Some(_) => Ok(Identified { node: None, role: PeerRole::Unapplied }),
+                Some(_) if !self.up_to_date => {
+                    Ok(Identified { node: None, role: PeerRole::Unapplied })
+                }
+                Some(_) | None => Err(Mismatch::Unassigned),
             };
         };
         let member = state.member(id);

@@ -27,6 +27,7 @@ mod pool_quorum_hysteresis;
 mod queries;
 mod readiness_reports;
 mod removed_nodes;
+mod replay_rules;
 mod route_reports;
 mod slow_start;
 mod snapshot;
@@ -55,6 +56,7 @@ pub use pending_change::PendingChange;
 use pool_quorum_hysteresis::PoolsBelowQuorum;
 pub use readiness_reports::ReadinessReports;
 use removed_nodes::RemovedAddresses;
+pub use replay_rules::{FIRST_VERSION, IMPLIED_VERSION, Rules};
 pub use route_reports::{RecordedRoute, Routes};
 use slow_start::SlowStarts;
 pub use snapshot_contents::Parts;
@@ -73,7 +75,7 @@ use crate::pki::ca_rotation::Authorities;
 use crate::pki::join_tokens::JoinTokens;
 use crate::pki::lease_keys::LeaseKeys;
 use crate::pki::operators::Operators;
-use crate::version::{Feature, LEVEL, OLDEST};
+use crate::version::LEVEL;
 
 /// Maximum number of removed members that the state keeps.
 pub const MAX_FORMER_MEMBERS: usize = 16;
@@ -88,7 +90,7 @@ pub struct State {
     fleet_id: Option<FleetId>,
     /// The current document and earlier revisions.
     history: History,
-    recorded_cluster_version: u32,
+    cluster_version: u32,
     members: Arc<BTreeMap<NodeId, Member>>,
     /// Recently removed members, oldest first.
     former_members: VecDeque<Member>,
@@ -143,7 +145,7 @@ impl Default for State {
             fleet_id: None,
             recent_changes: Arc::default(),
             history: History::default(),
-            recorded_cluster_version: OLDEST,
+            cluster_version: FIRST_VERSION,
             members: Arc::default(),
             former_members: VecDeque::new(),
             next_node_id: 1,
@@ -178,7 +180,7 @@ impl State {
     #[must_use]
     pub fn init(fleet: impl Into<String>, first_node: Candidate) -> Self {
         let mut state =
-            Self { fleet_name: fleet.into(), recorded_cluster_version: LEVEL, ..Self::default() };
+            Self { fleet_name: fleet.into(), cluster_version: LEVEL, ..Self::default() };
         state.admit_member(first_node);
         state
     }
@@ -194,7 +196,7 @@ impl State {
         Self { fleet_id, ..self }
     }
 
-    /// Returns the fleet ID. `None` in a fleet that was created before 0.3.0, until its upgrade is finalized.
+    /// Returns the fleet ID. `None` until a leader has assigned one, if the fleet was created without.
     #[must_use]
     pub const fn fleet_id(&self) -> Option<FleetId> {
         self.fleet_id
@@ -346,7 +348,7 @@ impl State {
 
     /// Applies a delta to the current document and stores the result with [`Self::replace_document`].
     fn apply_document_delta(&mut self, amend: Amend) -> Result<Outcome, Rejection> {
-        self.raise_cluster_version(Feature::Deltas.level());
+        self.raise_cluster_version(IMPLIED_VERSION);
         let Amend { base, amendment, author, message, unix_ms } = amend;
         let document = (base == self.revision())
             .then(|| amendment.apply_to(self.declared_document()))
@@ -361,9 +363,8 @@ impl State {
         })
     }
 
-    /// Raises the cluster version. Level 3 has no finalize entry: the first delta, audit record or event raises it.
     fn raise_cluster_version(&mut self, level: u32) {
-        self.recorded_cluster_version = self.recorded_cluster_version.max(level);
+        self.cluster_version = self.cluster_version.max(level);
     }
 
     /// Returns the rejection for a change that is not based on the current revision.

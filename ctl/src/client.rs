@@ -1,6 +1,5 @@
 //! gRPC client for the agents' `Control` service, with timeouts and failover between endpoints.
 
-mod feature_level;
 mod mutation;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,7 +19,6 @@ use crate::error::{
 use crate::telemetry;
 use crate::tls::{self, Certificates};
 
-pub(crate) use feature_level::RequiredLevel;
 pub(crate) use mutation::Retry;
 
 /// Timeout for the connection handshakes, after which the next endpoint is tried.

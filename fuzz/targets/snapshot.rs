@@ -23,7 +23,7 @@ fuzz_target!(|file: &[u8]| {
     match backup::decode(&[covered, &Sha256::digest(covered)].concat()) {
         Ok(read) => {
             state::assert_round_trip(&read.state);
-            let again = backup::decode(&backup::encode_for(LEVEL, read.header, &read.state));
+            let again = backup::decode(&backup::encode(read.header, &read.state));
             assert!(again.expect("a written file decodes").state == read.state);
         }
         Err(BackupError::Checksum) => panic!("a correct checksum is refused"),

@@ -12,14 +12,12 @@
 //!
 //! Integers are big-endian. A file whose size differs from the stored lengths is rejected before the checksum is
 //! verified, because "truncated" is a more useful error than "checksum mismatch".
-//!
-//! If the client is too old to decode the state, the body is an excerpt and the header contains the complete state.
 
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::{OLDEST, UNDECLARED};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
+use crate::convert::stored::snapshot_file;
 use crate::convert::{self, DecodeError};
 use crate::internal::v1::SnapshotHeader;
 
@@ -85,29 +83,15 @@ impl BackupError {
 }
 
 /// Encodes a snapshot file. The header's `fleet`, `index` and `revision` are overwritten with the values from `state`.
-///
-/// A client of feature level `client_level` accepts the file. [`decode`] still recovers the complete state from it.
 #[must_use]
-pub fn encode_for(client_level: u32, header: SnapshotHeader, state: &State) -> Vec<u8> {
-    let readable_level = if client_level > UNDECLARED { client_level } else { OLDEST };
-    let full_state = convert::encode_snapshot(state);
-    let (embedded, newer_state, body) = if state.cluster_version() <= readable_level {
-        (Vec::new(), Vec::new(), full_state)
-    } else if client_level > UNDECLARED {
-        // Such a client decodes `SnapshotHeader::state`, and would reject the file.
-        (Vec::new(), full_state, convert::encode_snapshot_for_level(client_level, state))
-    } else {
-        (full_state, Vec::new(), convert::encode_legacy_snapshot(state))
-    };
+pub fn encode(header: SnapshotHeader, state: &State) -> Vec<u8> {
     let header = SnapshotHeader {
-        state: embedded,
-        newer_state,
         fleet: state.fleet().to_owned(),
         index: state.applied(),
         revision: state.revision(),
         ..header
     };
-    let (header, state) = (header.encode_to_vec(), body);
+    let (header, state) = (header.encode_to_vec(), convert::encode_snapshot(state));
     let header_length = u32::try_from(header.len()).unwrap_or(u32::MAX);
     let mut file = Vec::with_capacity(PREAMBLE_LEN + header.len() + state.len() + CHECKSUM_LEN);
     file.extend_from_slice(MAGIC);
@@ -152,15 +136,8 @@ pub fn decode(file: &[u8]) -> Result<Backup, BackupError> {
     // The cast cannot truncate, because the length was checked against the file's size.
     let (header, state) = checksummed[PREAMBLE_LEN..].split_at(header_length as usize);
     let mut header = SnapshotHeader::decode(header).map_err(DecodeError::from)?;
-    let embedded = std::mem::take(&mut header.state);
-    let newer_state =
-        Some(std::mem::take(&mut header.newer_state)).filter(|bytes| !bytes.is_empty());
-    let state = match newer_state.as_deref().map(convert::decode_snapshot) {
-        None | Some(Err(DecodeError::TooNew { .. })) => {
-            convert::decode_snapshot(if embedded.is_empty() { state } else { &embedded })?
-        }
-        Some(decoded) => decoded?,
-    };
+    let complete = snapshot_file::take_complete_state(&mut header);
+    let state = convert::decode_snapshot(complete.as_deref().unwrap_or(state))?;
     let pairs = [
         ("fleet", header.fleet.clone(), state.fleet().to_owned()),
         ("revision", header.revision.to_string(), state.revision().to_string()),
@@ -185,11 +162,10 @@ fn parse_preamble(preamble: &[u8; PREAMBLE_LEN]) -> (u32, u32, u64) {
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::command::{Apply, Candidate, Command};
-    use lvsmesh_core::model::{Document, Fleet, Role, Vip};
-    use lvsmesh_core::version::LEVEL;
+    use lvsmesh_core::model::{Document, Fleet, Role};
+    use lvsmesh_core::state::Parts;
 
     use super::*;
-    use crate::internal::v1::Snapshot;
 
     fn sample_state() -> State {
         let first = Candidate {
@@ -224,7 +200,7 @@ mod tests {
             taken_by: "lvs-1".into(),
             ..SnapshotHeader::default()
         };
-        encode_for(LEVEL, header, &sample_state())
+        encode(header, &sample_state())
     }
 
     #[test]
@@ -236,54 +212,15 @@ mod tests {
     }
 
     #[test]
-    fn file_for_older_client_is_encoded_at_its_level_without_losing_state() {
-        for client_level in UNDECLARED + 1..LEVEL {
-            let file = encode_for(client_level, SnapshotHeader::default(), &sample_state());
-            assert_eq!(decode(&file).unwrap().state, sample_state());
-
-            let (_, header_length, _) = parse_preamble(file.first_chunk().unwrap());
-            let (header, body) =
-                file[PREAMBLE_LEN..file.len() - CHECKSUM_LEN].split_at(header_length as usize);
-            assert!(SnapshotHeader::decode(header).unwrap().state.is_empty());
-            assert_eq!(Snapshot::decode(body).unwrap().level, client_level);
-            assert_eq!(convert::decode_snapshot(body).unwrap().history(), sample_state().history());
+    fn complete_state_in_the_header_replaces_the_excerpt_for_an_older_client() {
+        let complete = convert::encode_snapshot(&sample_state());
+        let excerpt = State::from_parts(Parts { version: 3, ..sample_state().parts() }).unwrap();
+        for header in [
+            SnapshotHeader { state: complete.clone(), ..SnapshotHeader::default() },
+            SnapshotHeader { newer_state: complete.clone(), ..SnapshotHeader::default() },
+        ] {
+            assert_eq!(decode(&encode(header, &excerpt)).unwrap().state, sample_state());
         }
-    }
-
-    #[test]
-    fn file_for_older_client_omits_newer_keys_in_all_revisions() {
-        let mut state = sample_state();
-        // `probe: false` needs level 5. The second revision leaves it only in the history.
-        for probe in [false, true] {
-            let mut document = Document::clone(state.document());
-            document.vips =
-                vec![Vip { probe, ..Vip::new("web", "eth0", 51, vec![[192, 0, 2, 9].into()]) }];
-            let apply = Apply {
-                document,
-                expected_revision: None,
-                author: String::new(),
-                message: String::new(),
-                unix_ms: 2,
-            };
-            state.apply(state.applied() + 1, Command::Apply(apply));
-            assert_eq!(state.document().vips[0].probe, probe);
-
-            let file = encode_for(4, SnapshotHeader::default(), &state);
-            assert_eq!(decode(&file).unwrap().state, state);
-            let body = convert::encode_snapshot_for_level(4, &state);
-            assert_eq!(Snapshot::decode(&*body).unwrap().level, 4);
-            let visible = convert::decode_snapshot(&body).unwrap();
-            assert_eq!(visible.revision(), state.revision());
-            assert!(visible.document().vips[0].probe);
-        }
-    }
-
-    #[test]
-    fn file_is_readable_when_saved_at_newer_cluster_version() {
-        let mut newer = sample_state().parts();
-        newer.version = LEVEL + 1;
-        let file = encode_for(LEVEL, SnapshotHeader::default(), &State::from_parts(newer).unwrap());
-        assert_eq!(decode(&file).unwrap().state, sample_state());
     }
 
     #[test]

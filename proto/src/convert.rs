@@ -11,14 +11,15 @@ mod own_interface;
 mod raft_log;
 mod simulation;
 mod status;
+pub(crate) mod stored;
 
 pub use document::Refused;
 pub use ipvs::InvalidIpvsEntry;
 pub use raft_log::{
     DecodeError, Entry, decode_entry, decode_snapshot, encode_entry, encode_entry_at,
-    encode_snapshot, hash_state, uses_delta_history,
+    encode_snapshot, hash_state,
 };
-pub(crate) use raft_log::{encode_legacy_snapshot, encode_snapshot_for_level};
+pub use stored::cluster_version::snapshot_cluster_version;
 
 #[cfg(test)]
 #[path = "../../core/src/document/arbitrary.rs"]

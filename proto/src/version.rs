@@ -2,7 +2,6 @@
 
 use std::sync::OnceLock;
 
-use lvsmesh_core::version::UNDECLARED;
 use tonic::metadata::MetadataMap;
 
 /// The commit and the version string that [`commit`] and [`build`] return.
@@ -26,8 +25,7 @@ pub fn build() -> &'static str {
     BUILD_INFO.get().map_or(concat!(env!("CARGO_PKG_VERSION"), " (unknown)"), |(_, build)| build)
 }
 
-/// Metadata key for the client's feature level. It is metadata instead of a field so that every call has it. An older
-/// agent that forwards a call drops it, together with the document keys that it does not support.
+/// Metadata key for the client's feature level. It is metadata instead of a field so that every call has it.
 const LEVEL_HEADER: &str = "lvsmesh-level";
 
 /// Sets the feature level of the client on whose behalf a call is made.
@@ -35,9 +33,8 @@ pub fn set_client_level(metadata: &mut MetadataMap, level: u32) {
     metadata.insert(LEVEL_HEADER, level.into());
 }
 
-/// Returns the feature level in a call's metadata, or [`UNDECLARED`] if it is missing or lower.
+/// Returns the feature level that a call declares.
 #[must_use]
-pub fn client_level(metadata: &MetadataMap) -> u32 {
-    let level = metadata.get(LEVEL_HEADER).and_then(|level| level.to_str().ok()?.parse().ok());
-    level.unwrap_or(UNDECLARED).max(UNDECLARED)
+pub fn client_level(metadata: &MetadataMap) -> Option<u32> {
+    metadata.get(LEVEL_HEADER)?.to_str().ok()?.parse().ok()
 }

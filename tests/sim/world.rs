@@ -249,7 +249,7 @@ pub(crate) struct World {
     change_interval_factor: u64,
     planned_moves: PlannedMoves,
     /// In runs with lasting accidents.
-    cluster_version: u32,
+    has_confirmations: bool,
     /// Set only in runs with lasting accidents.
     liveness_state: Option<LivenessState>,
     /// Set only in runs with named failover sets.
@@ -348,7 +348,7 @@ impl World {
             clients,
             rng,
             planned_moves: PlannedMoves::default(),
-            cluster_version: lvsmesh_core::version::LEVEL,
+            has_confirmations: true,
             liveness_state: None,
             named_sets: None,
             pair_state: None,

@@ -32,6 +32,12 @@ pub struct Settings {
     pub otlp_endpoint: Option<String>,
 }
 
+/// Returns the directory `tests/upgrade/stored/NAME`.
+#[must_use]
+pub fn stored_directory(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("upgrade/stored").join(name)
+}
+
 /// An `lvs-agent` process that a test can start, kill and restart. It is killed when its lab is dropped.
 #[derive(Debug)]
 pub struct Agent {
@@ -124,7 +130,7 @@ impl Agent {
         text
     }
 
-    /// Sets the directory for the secret files that documents refer to. Older releases do not support this key.
+    /// Sets the directory for the secret files that documents refer to.
     pub fn set_secrets_directory(&self, directory: &Path) {
         let config =
             std::fs::read_to_string(self.config_path()).expect("the configuration is there");
@@ -250,6 +256,15 @@ impl Agent {
     /// Creates a fleet with this node as its first member.
     pub fn init(&self, fleet: &str) {
         self.run_subcommand_ok(&["init", "--fleet", fleet]);
+    }
+
+    /// Fills the data directory from `tests/upgrade/stored/SOURCE`.
+    pub fn copy_stored_data(&self, source: &str) {
+        let (source, target) = (stored_directory(source), self.data_directory());
+        // A checkout does not preserve the agent's file modes.
+        let script = r#"cp -rT "$0" "$1" && chmod -R go= "$1""#;
+        let copied = Command::new("sh").args(["-c", script]).args([source, target]).status();
+        assert!(copied.is_ok_and(|status| status.success()), "cannot copy the stored data");
     }
 
     /// Adds this node to the fleet of the agent at `address`.

@@ -52,6 +52,8 @@ pub struct Options {
     pub extra_real_servers: &'static [&'static str],
     /// Directory of the agents' binary. `None` selects this build.
     pub release_directory: Option<PathBuf>,
+    /// The release in `tests/upgrade/stored` whose data directory the first node starts with, instead of `init`.
+    pub stored_release: Option<&'static str>,
     /// Whether the agents trust external servers whose certificates the fleet's CA signed.
     pub trust_fleet_ca: bool,
     /// TOML tables to append to each `agent.toml`. `{directory}` is replaced by the machine's directory.
@@ -71,6 +73,7 @@ impl Default for Options {
             without_witness: false,
             extra_real_servers: &[],
             release_directory: None,
+            stored_release: None,
             trust_fleet_ca: false,
             extra_config: String::new(),
         }
@@ -117,9 +120,7 @@ impl Fleet {
             };
             let mut agent = Agent::new(&lab, lab.node(name), &settings);
             agent.set_release(options.release_directory.as_deref());
-            if options.release_directory.is_none() {
-                agent.set_secrets_directory(&lab.directory("secrets"));
-            }
+            agent.set_secrets_directory(&lab.directory("secrets"));
             let directory = lab.directory(name).display().to_string();
             agent.append_config(&options.extra_config.replace("{directory}", &directory));
             if let Some(authority) = trusted_ca {
@@ -141,7 +142,10 @@ impl Fleet {
             release_directory: None,
         };
         let mut fleet = Self { agents, ctl, ca, lab };
-        fleet.agent(LVS_1.0).init(options.fleet_name);
+        match options.stored_release {
+            Some(release) => fleet.agent(LVS_1.0).copy_stored_data(release),
+            None => fleet.agent(LVS_1.0).init(options.fleet_name),
+        }
         fleet.agent_mut(LVS_1.0).start();
         for (name, _) in &all_nodes[1..] {
             fleet.agent(name).join(&format!("{}:7400", LVS_1.1));

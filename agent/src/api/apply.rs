@@ -4,18 +4,17 @@ use std::sync::Arc;
 
 use lvsmesh_core::change_preview::lost_standby_warnings;
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection};
-use lvsmesh_core::document;
-use lvsmesh_core::document::feature_level::{Need, keep_hidden, newest_unsupported_key};
-use lvsmesh_core::document::feature_level::{check_dropped_keys, fit_sysctl_profile};
+use lvsmesh_core::document::feature_level::{dropped_key, highest_need, needs};
 use lvsmesh_core::document::trials;
+use lvsmesh_core::document::{self, Fault};
 use lvsmesh_core::document::{failover_set_faults, failover_set_warnings};
+use lvsmesh_core::kernel_planner::connection_expiry_warnings;
 use lvsmesh_core::kernel_planner::implied_sysctls;
-use lvsmesh_core::kernel_planner::{connection_expiry_warnings, missing_role_warnings};
-use lvsmesh_core::model::{Document, DocumentDelta, Member, SysctlProfile};
-use lvsmesh_core::released_text::rollback_target;
+use lvsmesh_core::kernel_planner::missing_role_warnings;
+use lvsmesh_core::model::{Document, DocumentDelta, Member};
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::{PendingChange, State};
-use lvsmesh_core::version::{Feature, LEVEL, OLDEST, UNDECLARED};
+use lvsmesh_core::version::{LEVEL, OLDEST};
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
@@ -36,12 +35,11 @@ pub(super) async fn apply(
     mut request: Request<v1::ApplyRequest>,
 ) -> Result<v1::ApplyResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
-    let repeatable = prepare_retries(&changes.fleet, request.get_mut());
+    let repeatable = prepare_retries(request.get_mut());
     let context = CallContext::from_call(&request, &unverified, repeatable);
     let message = request.into_inner();
-    let document = validate_request(&message).await?;
-    // Check here as well as on the leader, because an older leader would silently drop unknown keys.
-    changes.fleet.check_member_feature_levels(&feature_needed_by_apply(&document)).await?;
+    let document = validate_request(&message, &context).await?;
+    changes.fleet.check_document_levels(&document).await?;
     changes
         .fleet
         .leader
@@ -61,11 +59,11 @@ pub(super) async fn apply(
 
 /// Returns whether the request may be retried, which needs an ID. One with an expected revision gets an ID if it has
 /// none, or its retry could conflict with its own first attempt.
-pub(super) fn prepare_retries(fleet: &FleetHandle, request: &mut v1::ApplyRequest) -> bool {
+pub(super) fn prepare_retries(request: &mut v1::ApplyRequest) -> bool {
     if request.request_id.is_empty() && request.expected_revision.is_some() {
         request.request_id = getrandom::u64().map(|it| format!("{it:016x}")).unwrap_or_default();
     }
-    request.dry_run || (!request.request_id.is_empty() && fleet.has_audit_log())
+    request.dry_run || !request.request_id.is_empty()
 }
 
 pub(super) fn validate_request_id(request_id: &str) -> Result<(), CallError> {
@@ -80,7 +78,11 @@ pub(super) fn validate_request_id(request_id: &str) -> Result<(), CallError> {
 /// Validates the request and returns its document.
 pub(super) async fn validate_request(
     request: &v1::ApplyRequest,
+    context: &CallContext,
 ) -> Result<Arc<Document>, CallError> {
+    if context.level.is_none_or(|level| level < OLDEST) {
+        return Err(CallError::OlderClient { level: context.level, needed: OLDEST, key: None });
+    }
     validate_message_len(&request.message)?;
     validate_request_id(&request.request_id)?;
     document_jobs::validate(request.document.clone().unwrap_or_default()).await
@@ -118,67 +120,21 @@ fn stale_announcement_warnings(state: &State, document: &Document) -> Vec<String
     warnings
 }
 
-/// Returns the highest feature level that applying the document needs, with the key or command that needs it.
-pub(super) fn feature_needed_by_apply(document: &Document) -> Need {
-    let command = Need { path: "lvsctl".to_owned(), word: "apply".to_owned(), level: OLDEST };
-    newest_unsupported_key(document, command.level).unwrap_or(command)
-}
-
-pub(super) fn feature_needed_by_confirm_within(document: &Document) -> Need {
-    let command =
-        cluster_version::subcommand_level_requirement("apply --confirm-within", Feature::Rollback);
-    newest_unsupported_key(document, command.level).unwrap_or(command)
-}
-
-/// Returns the cluster version that the fleet has once the document is applied.
-fn cluster_version_after(state: &State, document: &Document) -> u32 {
-    state.cluster_version().max(document::feature_level::level(document))
-}
-
-/// Converts the sysctl profile to the one that the cluster version can store. Returns a warning if that drops it.
-fn store_sysctl_profile(document: &mut Document, state: &State) -> Option<String> {
-    let version = cluster_version_after(state, document);
-    let sysctls = &mut document.fleet.ipvs.sysctls;
-    let given = sysctls.profile;
-    fit_sysctl_profile(sysctls, version);
-    (given == SysctlProfile::Kernel && sysctls.profile != given).then(|| {
-        format!(
-            "fleet.ipvs.sysctls.profile: cluster version {version} cannot store `kernel` without `values`; apply this \
-             document again after `lvsctl upgrade finalize`, or set expire_nodest_conn to 0 under `values`"
-        )
-    })
-}
-
-/// Restores the current values of the document keys that the client is too old to support, then validates the result
-/// against the fleet. Returns it with a warning for each key that is not stored as it was sent.
-pub(super) async fn complete_document(
+/// Validates a document against the fleet's members and its current document.
+pub(super) async fn validate_change(
     state: &Arc<State>,
-    sent: &Arc<Document>,
-    context: &CallContext,
-) -> Result<(Arc<Document>, Vec<String>), CallError> {
-    let client_level = context.level;
-    document_jobs::compare(state, sent, move |state, sent| {
-        let mut document = sent.clone();
-        let warnings = restore_hidden_keys_and_validate(&mut document, state, client_level)?;
-        Ok((Arc::new(document), warnings))
-    })
-    .await
+    document: &Arc<Document>,
+) -> Result<(), CallError> {
+    let faults = document_jobs::compare(state, document, change_faults).await;
+    if faults.is_empty() { Ok(()) } else { Err(CallError::Document(v1::Faults::from(&*faults))) }
 }
 
-fn restore_hidden_keys_and_validate(
-    document: &mut Document,
-    state: &State,
-    client_level: u32,
-) -> Result<Vec<String>, CallError> {
-    let kept = keep_hidden(document, state.declared_document(), client_level);
-    let mut faults = if kept.is_empty() { Vec::new() } else { document::faults(document) };
-    let dropped = check_dropped_keys(document, state.declared_document(), client_level);
-    let dropped = dropped.map_err(|fault| faults.push(fault)).unwrap_or_default();
-    faults.extend(document::added_violations(document, state.declared_document()));
+fn change_faults(state: &State, document: &Document) -> Vec<Fault> {
+    let mut faults = document::added_violations(document, state.declared_document());
     faults.extend(document.added_member_addresses(state.declared_document(), state.members()));
     faults.extend(document::routing_loops(document, state.members()));
     faults.extend(document::abandoned_groups(document, state.declared_document(), state.members()));
-    faults.extend(trials::change_faults(state.declared_document(), document, client_level));
+    faults.extend(trials::change_faults(state.declared_document(), document));
     let (all_directors, voting) = all_and_voting_directors(state);
     faults.extend(failover_set_faults(
         document,
@@ -186,24 +142,25 @@ fn restore_hidden_keys_and_validate(
         &all_directors,
         &voting,
     ));
-    if !faults.is_empty() {
-        return Err(CallError::Document(v1::Faults::from(&*faults)));
+    faults
+}
+
+/// Rejects a change that would drop a key which the client is too old to know.
+fn refuse_dropped_key(state: &State, document: &Document, level: u32) -> Result<(), CallError> {
+    match dropped_key(&needs(state.declared_document()), &needs(document), level) {
+        Some(need) => Err(CallError::OlderClient {
+            level: Some(level),
+            needed: need.level,
+            key: Some(need.path.clone()),
+        }),
+        None => Ok(()),
     }
-    let warning = |path| {
-        format!("{path} keeps its current value: this client is too old to show or change it")
-    };
-    Ok(kept
-        .into_iter()
-        .map(warning)
-        .chain(dropped)
-        .chain(store_sysctl_profile(document, state))
-        .collect())
 }
 
 /// Applies a document on the leader. If `within_ms` is set, the change is rolled back unless it is confirmed in time.
 pub(super) async fn apply_on_leader(
     changes: &ChangeHandles,
-    sent: &Arc<Document>,
+    document: &Arc<Document>,
     request: &v1::ApplyRequest,
     context: &CallContext,
     within_ms: Option<u64>,
@@ -214,21 +171,20 @@ pub(super) async fn apply_on_leader(
     }
     loop {
         let state = changes.fleet.applied_state();
-        let (document, mut warnings) = complete_document(&state, sent, context).await?;
-        refuse_partial_rollback(&document, &state, &request.message, context.level)?;
-        removed_set_check::check(&changes.fleet, &document).await?;
+        let client_level = context.level.unwrap_or(OLDEST);
+        refuse_dropped_key(&state, document, client_level)?;
+        validate_change(&state, document).await?;
+        removed_set_check::check(&changes.fleet, document).await?;
         if within_ms.is_some() {
-            refuse_rollback_into_trial(&document, &state)?;
+            refuse_rollback_into_trial(document, &state)?;
         }
-        // Keys hidden from an older client are copied from this revision, and the rules about trials compare with it.
-        // Such a change is valid only for this revision.
-        let depends_on_revision = context.level < LEVEL
-            || within_ms.is_some()
-            || document.trial_groups().next().is_some();
+        // The check for dropped keys and the rules about trials hold only for this revision.
+        let depends_on_revision =
+            client_level < LEVEL || within_ms.is_some() || document.trial_groups().next().is_some();
         let pinned = request.expected_revision.is_none() && depends_on_revision;
-        warnings.extend(document_warnings(&changes.fleet, &document).await);
+        let warnings = document_warnings(&changes.fleet, document).await;
         let apply = Apply {
-            document: Arc::unwrap_or_clone(document),
+            document: Document::clone(document),
             expected_revision: pinned.then(|| state.revision()).or(request.expected_revision),
             author: context.author.clone(),
             message: request.message.clone(),
@@ -253,29 +209,6 @@ fn refuse_rollback_into_trial(document: &Document, state: &State) -> Result<(), 
     }
 }
 
-/// Rejects a rollback by an older `lvsctl` that would drop the target revision's newer keys. Such a client applies only
-/// the keys that it supports, and shows no warnings if that changes nothing. A rollback is recognized by its default
-/// message: `rollback to revision N`, or `back to revision N`.
-fn refuse_partial_rollback(
-    document: &Document,
-    state: &State,
-    message: &str,
-    level: u32,
-) -> Result<(), CallError> {
-    let Some(target) = rollback_target(message).and_then(|number| state.get_revision(number))
-    else {
-        return Ok(());
-    };
-    let visible = |document: &Document| document::feature_level::for_client(document, level);
-    if *target.document != *document && visible(&target.document) == visible(document) {
-        let reason =
-            "the revision has keys that this client is too old to roll back; upgrade lvsctl"
-                .to_owned();
-        return Err(CallError::Field { field: "document", reason });
-    }
-    Ok(())
-}
-
 async fn commit_or_preview_apply(
     changes: &ChangeHandles,
     apply: Apply,
@@ -285,32 +218,22 @@ async fn commit_or_preview_apply(
     mut warnings: Vec<String>,
 ) -> Result<v1::ApplyResponse, CallError> {
     let author = context.author.as_str();
-    let need = match within_ms {
-        Some(_) => feature_needed_by_confirm_within(&apply.document),
-        None => feature_needed_by_apply(&apply.document),
-    };
     let state = changes.fleet.applied_state();
     let is_rollback = |pending: &PendingChange| {
         *pending.before == apply.document && **state.declared_document() != apply.document
     };
     let confirmed = state.pending_change().filter(|it| within_ms.is_none() && !is_rollback(it));
     let confirms = confirmed.map_or(0, |_| state.revision());
-    if confirms > 0 && context.level <= UNDECLARED {
-        // The level 3 `lvsctl` matches on the beginning of this message.
-        warnings.push(format!(
-            "revision {confirms} is awaiting confirmation: a change without --confirm-within also confirms it"
-        ));
-    }
-    if request.dry_run || need.level > state.cluster_version() {
+    let need = highest_need(&apply.document).filter(|need| need.level > state.cluster_version());
+    if request.dry_run || need.is_some() {
         // A change that is rejected or changes nothing must not raise the cluster version.
         let preview = preview_apply(&state, apply.clone()).await?;
         if request.dry_run || preview.unchanged {
-            warnings.extend(
-                cluster_version::dry_run_version_bump_warning(&need, &state)
-                    .filter(|_| !preview.unchanged),
-            );
+            warnings.extend(cluster_version::dry_run_version_bump_warning(&apply.document, &state));
             return Ok(v1::ApplyResponse { warnings, confirms, ..preview });
         }
+    }
+    if let Some(need) = need {
         warnings.extend(changes.fleet.require_feature_level(context, &need).await?);
     }
     let outcome = match within_ms {
@@ -357,8 +280,7 @@ async fn commit_or_preview_apply(
     }
 }
 
-/// Proposes the change as a delta if the cluster version allows it, so that the entry's size does not depend on the
-/// document's.
+/// Proposes the change as a delta, so that the entry's size does not depend on the document's.
 async fn propose_document(
     fleet: &FleetHandle,
     context: &CallContext,
@@ -370,7 +292,7 @@ async fn propose_document(
     let state = fleet.applied_state();
     let base = state.revision();
     let is_current = apply.expected_revision.is_none_or(|expected| expected == base);
-    if !is_current || !state.allows(Feature::Deltas) {
+    if !is_current {
         return propose(Command::Apply(apply)).await;
     }
     let amend = Amend {
@@ -413,8 +335,7 @@ fn change_warnings(state: &State, document: &Document) -> Vec<String> {
     for (name, reason) in implied_sysctls(active).into_iter().filter(|it| !before.contains(it)) {
         warnings.push(format!("fleet.ipvs.sysctls: {name} is set to 1 {reason}. This sysctl affects every IPVS service on the directors; set it to 0 under `values` to keep it disabled"));
     }
-    let version = cluster_version_after(state, document);
-    warnings.extend(connection_expiry_warnings(state, active, version));
+    warnings.extend(connection_expiry_warnings(state.document(), active));
     warnings.extend(missing_role_warnings(state, document));
     warnings.extend(lost_standby_warnings(state, document));
     let (all_directors, voting) = all_and_voting_directors(state);

@@ -53,7 +53,7 @@ pub enum Access {
     Director,
     /// Directors, and a witness while it is the leader.
     DirectorOrLeader,
-    /// Any node; the handler identifies the sender from each message, where earlier releases put their ID.
+    /// Any node; the handler identifies the sender from each message.
     IdentifiedByMessage,
     /// Any caller with a node certificate, so that it can join.
     Node,

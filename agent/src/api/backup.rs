@@ -27,14 +27,14 @@ pub(super) async fn stream_snapshot(
     stale: bool,
 ) -> Result<ChunkStream, CallError> {
     if stale {
-        return Ok(into_chunks(&encode_snapshot_file(fleet, context, stale)));
+        return Ok(into_chunks(&encode_snapshot_file(fleet, stale)));
     }
     let started = Instant::now();
     let response = fleet.leader.call(
         context,
         || async {
             fleet.leader.confirm().await?;
-            Ok(into_chunks(&encode_snapshot_file(fleet, context, stale)))
+            Ok(into_chunks(&encode_snapshot_file(fleet, stale)))
         },
         async |channels, address| {
             let request = context.request(SaveSnapshotRequest { stale: false });
@@ -52,7 +52,7 @@ pub(super) async fn stream_snapshot(
     })
 }
 
-fn encode_snapshot_file(fleet: &FleetHandle, context: &CallContext, stale: bool) -> Vec<u8> {
+fn encode_snapshot_file(fleet: &FleetHandle, stale: bool) -> Vec<u8> {
     let state = fleet.raft.state.borrow().state.clone();
     let status = fleet.raft.status.borrow().clone();
     let ids = |ids: &std::collections::BTreeSet<_>| {
@@ -70,7 +70,7 @@ fn encode_snapshot_file(fleet: &FleetHandle, context: &CallContext, stale: bool)
         stale,
         ..SnapshotHeader::default()
     };
-    backup::encode_for(context.level, header, &state)
+    backup::encode(header, &state)
 }
 
 fn into_chunks(file: &[u8]) -> ChunkStream {

@@ -6,7 +6,6 @@ use lvsmesh_proto::internal::v1::{RecallRequest, RecallResponse, RememberedStep}
 use lvsmesh_proto::v1;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
-use tonic::{Code, Status};
 
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
@@ -154,7 +153,7 @@ async fn collect_spans(
                     let offset = Offset::measured(sent_at_us, response.unix_us, now_us());
                     Ok((response, offset))
                 }
-                Ok(Err(status)) => Err(describe_error(&status)),
+                Ok(Err(status)) => Err(one_line(&status)),
                 Err(_) => Err("request timed out".to_owned()),
             };
             NodeSpans { member, response }
@@ -163,9 +162,4 @@ async fn collect_spans(
     let mut spans = tasks.join_all().await;
     spans.sort_by_key(|spans| spans.member.id);
     spans
-}
-
-fn describe_error(status: &Status) -> String {
-    let is_unsupported = status.code() == Code::Unimplemented;
-    if is_unsupported { "its version keeps no traces".to_owned() } else { one_line(status) }
 }

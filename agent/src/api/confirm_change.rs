@@ -10,8 +10,7 @@ use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::apply::{
-    apply_on_leader, feature_needed_by_confirm_within, prepare_retries, validate_message_len,
-    validate_request, validate_request_id,
+    apply_on_leader, prepare_retries, validate_message_len, validate_request, validate_request_id,
 };
 use super::pending_change::ChangeHandles;
 use crate::fleet::calls::call_error::CallError;
@@ -28,13 +27,13 @@ pub(super) async fn apply_with_confirm_timeout(
     mut request: Request<v1::ApplyOnTrialRequest>,
 ) -> Result<v1::ApplyOnTrialResponse, CallError> {
     let change = request.get_mut().change.get_or_insert_default();
-    let repeatable = prepare_retries(&changes.fleet, change);
+    let repeatable = prepare_retries(change);
     let change = change.clone();
     let context = CallContext::from_call(&request, &change.unverified_author, repeatable);
     let within_ms = validate_confirm_timeout(request.get_ref().confirm_within_ms)?;
-    let document = validate_request(&change).await?;
+    let document = validate_request(&change, &context).await?;
     let message = request.into_inner();
-    changes.fleet.check_member_feature_levels(&feature_needed_by_confirm_within(&document)).await?;
+    changes.fleet.check_document_levels(&document).await?;
     let on_leader = async || {
         let response =
             apply_on_leader(changes, &document, &change, &context, Some(within_ms)).await?;
@@ -67,7 +66,7 @@ pub(super) async fn confirm_pending_change(
     fleet: &FleetHandle,
     request: Request<v1::ConfirmRequest>,
 ) -> Result<v1::ConfirmResponse, CallError> {
-    let repeatable = !request.get_ref().request_id.is_empty() && fleet.has_audit_log();
+    let repeatable = !request.get_ref().request_id.is_empty();
     let context =
         CallContext::from_call(&request, &request.get_ref().unverified_author, repeatable);
     let message = request.into_inner();
@@ -108,7 +107,7 @@ pub(super) async fn roll_back_pending_change(
     fleet: &FleetHandle,
     request: Request<v1::RollBackPendingRequest>,
 ) -> Result<v1::RollBackPendingResponse, CallError> {
-    let repeatable = !request.get_ref().request_id.is_empty() && fleet.has_audit_log();
+    let repeatable = !request.get_ref().request_id.is_empty();
     let context =
         CallContext::from_call(&request, &request.get_ref().unverified_author, repeatable);
     let message = request.into_inner();

@@ -4,7 +4,6 @@ use futures_util::StreamExt;
 use lvsmesh_core::doctor::Severity;
 use lvsmesh_proto::v1::control_server::Control;
 use lvsmesh_proto::v1::{self, StatusRequest, StatusResponse};
-use lvsmesh_proto::version::client_level;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::handler_state::Handles;
@@ -101,11 +100,10 @@ implement_service!(
         ) -> Result<Response<v1::GetResponse>, Status> {
             let (requested, context) =
                 (request.get_ref().revision, CallContext::for_idempotent_call(&request));
-            let client_level = context.level;
             let (response, stale) = read_desired_state::read_from_leader_or_local(
                 &self.handles.fleet,
                 context,
-                |state| read_desired_state::get_document(state, requested, client_level),
+                |state| read_desired_state::get_document(state, requested),
                 async |channels, address, context| {
                     let request = context.request(v1::GetRequest { revision: requested });
                     channels.control_client(address).get(request).await.map(Response::into_inner)
@@ -121,7 +119,7 @@ implement_service!(
         ) -> Result<Response<StatusResponse>, Status> {
             let status =
                 watch::query_status(&self.handles.fleet, request.get_ref().pool_servers).await;
-            Ok(Response::new(watch::for_client(status, client_level(request.metadata()))))
+            Ok(Response::new(status))
         }
 
         async fn history(
@@ -171,11 +169,9 @@ implement_service!(
             &self,
             request: Request<StatusRequest>,
         ) -> Result<Response<ResponseStream<StatusResponse>>, Status> {
-            let level = client_level(request.metadata());
             let after = request.get_ref().after;
             let stream =
                 watch::watch_status(self.handles.fleet.clone(), self.status_cache.clone(), after)
-                    .map(move |status| status.map(|it| watch::for_client(it, level)))
                     .take_until(self.handles.shutdown.clone().cancelled_owned())
                     .take_until(watch::wait_for_access_loss(&self.handles.fleet, &request));
             Ok(Response::new(Box::pin(self.watch_limit.admit_call(&request, stream)?)))
@@ -544,7 +540,7 @@ implement_service!(
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 node: self.handles.fleet.identity.name.clone(),
                 fleet: self.handles.fleet.identity.fleet.clone(),
-                remembers_requests: self.handles.fleet.has_audit_log(),
+                remembers_requests: true,
                 level: lvsmesh_core::version::LEVEL,
                 commit: lvsmesh_proto::version::commit().to_owned(),
             }))

@@ -12,7 +12,6 @@ use lvsmesh_core::kernel_planner::UndrainOutlook;
 use lvsmesh_core::model::RealServer;
 use lvsmesh_core::model::{Connections, Member, Scheduler};
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use lvsmesh_core::vrrp::Master;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
@@ -23,7 +22,6 @@ use super::explain_weights;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::membership::cluster_version;
 use crate::health::on_demand::OnDemandChecks;
 
 pub(super) async fn drain_real_servers(
@@ -72,8 +70,7 @@ async fn execute_drain(
             .collect(),
         ..v1::DrainResponse::default()
     };
-    let nothing_drained = request.undo && !state.allows(Feature::Drains);
-    if nothing_drained || for_reboot && is_reboot_noop(&state, &places, &selected, request.undo) {
+    if for_reboot && is_reboot_noop(&state, &places, &selected, request.undo) {
         if let Some(node) = &context.only {
             places = restrict_to_own_addresses(&state, node, places, DrainsByOthers::Skip, author)
                 .unwrap_or_default();
@@ -97,8 +94,6 @@ async fn execute_drain(
             if request.undo && !for_reboot { DrainsByOthers::Reject } else { DrainsByOthers::Skip };
         places = restrict_to_own_addresses(&state, node, places, drains_by_others, author)?;
     }
-    let need = cluster_version::subcommand_level_requirement("drain", Feature::Drains);
-    response.warnings.extend(fleet.require_feature_level(context, &need).await?);
     let drain = (!request.undo).then(|| Drain {
         author: author.to_owned(),
         unix_ms: unix_ms(),

@@ -4,7 +4,6 @@ use lvsmesh_core::command::{Command, Drain};
 use lvsmesh_core::failover::FleetView;
 use lvsmesh_core::model::{Member, Vip};
 use lvsmesh_core::routed_vips::{has_other_ready_director, is_last};
-use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
@@ -48,12 +47,12 @@ async fn drain_on_leader(
         state.member_by_name(name).ok_or_else(|| CallError::UnknownNode { name: name.clone() })?;
     let groups: Vec<&Vip> =
         state.document().routed().filter(|vip| vip.routed.includes(member)).collect();
-    let can_drain_held_groups = member.is_director() && state.allows(Feature::FitnessReports);
+
     let held_groups = || {
         let document = state.document();
-        document.held().filter(move |vip| {
-            can_drain_held_groups && document.may_hold(&vip.failover_set, member)
-        })
+        document
+            .held()
+            .filter(move |vip| member.is_director() && document.may_hold(&vip.failover_set, member))
     };
     let was_drained = state.routes().drains.contains_key(name);
     let mut response = v1::DrainDirectorResponse {
@@ -69,7 +68,7 @@ async fn drain_on_leader(
         return Ok(response);
     }
     if response.vips.is_empty() {
-        let hint = if can_drain_held_groups {
+        let hint = if member.is_director() {
             "`lvsctl get vips` shows the `directors` of each group"
         } else {
             "groups that are not routed need cluster version 5: see `lvsctl upgrade status`"
@@ -95,7 +94,7 @@ async fn drain_on_leader(
         response
             .warnings
             .extend(missing_substitute_warnings(all_set_views(&state, &voters, &reports), member));
-    } else if !can_drain_held_groups
+    } else if !member.is_director()
         && fleet.identity.id == member.id
         && !state.document().is_all_routed()
     {

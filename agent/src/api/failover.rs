@@ -12,9 +12,6 @@ use crate::controllers::vip_handover::{self, Trigger};
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 
-/// The feature level from which a director can be told that it has the clients.
-const FORCE_LEVEL: u32 = 8;
-
 pub(super) async fn failover(
     handover: &Handover,
     request: Request<v1::FailoverRequest>,
@@ -85,10 +82,6 @@ async fn overrule_silence(
 ) {
     if target.id == fleet.identity.id {
         return observer.evidence.overrule_silence(fleet.applied_state().document(), set);
-    }
-    // An older agent would take the call for the notice of a manual move.
-    if !fleet.query_status(target).await.is_ok_and(|it| it.level >= FORCE_LEVEL) {
-        return;
     }
     let failover_set = set.as_str().to_owned();
     let request = AnnounceRequest { failover_set, has_clients: true, notice: None };

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use lvsmesh_core::model::Member;
 use lvsmesh_core::node_down::Obstacle;
-use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -42,10 +41,6 @@ pub(super) async fn declare_node_down(
         }
         Some(obstacle) => return Err(refuse(obstacle.to_string())),
         None => {}
-    }
-    if !state.allows(Feature::NodeDown) {
-        let needed = Feature::NodeDown.level();
-        return Err(refuse(format!("that needs cluster version {needed}")));
     }
     demote_when_silent(fleet, partner, context.deadline).await.map_err(refuse)?;
     tracing::warn!(

@@ -7,7 +7,6 @@ use lvsmesh_core::model::text;
 use lvsmesh_core::pki::ca_rotation;
 use lvsmesh_core::pki::operators::{Operator, OperatorRole};
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
@@ -101,10 +100,7 @@ pub(super) async fn renew_operator_certificate(
     to: ca_rotation::Pin,
 ) -> Result<Option<v1::CreateOperatorResponse>, CallError> {
     let state = pki.fleet.applied_state();
-    let name = context
-        .author
-        .strip_prefix("operator/")
-        .filter(|_| !request.is_empty() && state.allows(Feature::RenewalAtRotation));
+    let name = context.author.strip_prefix("operator/").filter(|_| !request.is_empty());
     let current = state
         .operators()
         .all()
@@ -157,7 +153,7 @@ async fn issue_operator_certificate(
         name: certificate_request.name.clone(),
         role: certificate_request.role,
         key: certificate_request.signing_request.fingerprint(),
-        start_ms: fleet.applied_state().allows(Feature::OperatorLifetimes).then_some(start_ms),
+        start_ms: Some(start_ms),
         end_ms: unix_ms.saturating_add(lifetime),
         author: context.author.clone(),
         outgoing: false,

@@ -7,7 +7,6 @@ use lvsmesh_core::command::{Command, Override, Place, Verdict};
 use lvsmesh_core::document::limits::WEIGHT;
 use lvsmesh_core::model::{RealServer, text};
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
@@ -17,7 +16,6 @@ use super::drain::{matching_real_servers, resolve_target};
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::membership::cluster_version;
 
 /// Maximum duration of an override. Longer-lasting settings belong in the document.
 const MAX_OVERRIDE_LIFETIME: Duration = Duration::from_secs(366 * 24 * 3600);
@@ -74,12 +72,6 @@ async fn execute_override(
             ..Default::default()
         });
     }
-    let version_warning = fleet
-        .require_feature_level(
-            context,
-            &cluster_version::subcommand_level_requirement("override", Feature::Overrides),
-        )
-        .await?;
     let now = unix_ms();
     let end_ms = (request.lifetime_ms > 0).then(|| now.saturating_add(request.lifetime_ms));
     let new_override = verdict.map(|verdict| Override {
@@ -109,11 +101,7 @@ async fn execute_override(
     Ok(v1::SetOverrideResponse {
         real_servers,
         end_unix_ms: end_ms.unwrap_or_default(),
-        warnings: version_warning
-            .into_iter()
-            .chain(remaining_warning)
-            .chain(local_warning)
-            .collect(),
+        warnings: remaining_warning.into_iter().chain(local_warning).collect(),
     })
 }
 

@@ -16,9 +16,9 @@ use lvsmesh_proto::internal::v1::ForeseeRequest;
 use lvsmesh_proto::v1;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
-use super::apply::{complete_document, document_warnings, feature_needed_by_apply, preview_apply};
+use super::apply::{document_warnings, preview_apply, validate_change};
 use super::live_directors::live_directors;
 use super::read_desired_state::read_history;
 use super::simulate::simulate_on_live_fleet;
@@ -91,9 +91,8 @@ async fn plan_on_leader(
     context: &CallContext,
     request: v1::PlanRequest,
 ) -> Result<v1::PlanResponse, CallError> {
-    // An older leader would silently drop unknown keys.
     let document = document_jobs::validate(request.document.clone().unwrap_or_default()).await?;
-    kernel.fleet.check_member_feature_levels(&feature_needed_by_apply(&document)).await?;
+    kernel.fleet.check_document_levels(&document).await?;
     drop(document);
     let on_leader = || plan_locally(kernel, context, request.clone());
     let forward = |channels, address| forward_plan(channels, address, context, &request);
@@ -134,13 +133,12 @@ async fn plan_locally(
     let mut response = v1::PlanResponse { revision, ..v1::PlanResponse::default() };
     let mut command = None;
     if let Some(document) = document {
-        let sent = document_jobs::validate(document).await?;
-        let (document, mut warnings) = complete_document(&state, &sent, context).await?;
+        let document = document_jobs::validate(document).await?;
+        validate_change(&state, &document).await?;
         super::removed_set_check::check(&kernel.fleet, &document).await?;
-        let need = feature_needed_by_apply(&document);
-        kernel.fleet.check_member_feature_levels(&need).await?;
-        warnings.extend(document_warnings(&kernel.fleet, &document).await);
-        warnings.extend(cluster_version::dry_run_version_bump_warning(&need, &state));
+        kernel.fleet.check_document_levels(&document).await?;
+        let mut warnings = document_warnings(&kernel.fleet, &document).await;
+        warnings.extend(cluster_version::dry_run_version_bump_warning(&document, &state));
         let reports = kernel.fleet.query_directors().await;
         let change = Change { state: &state, document, expected_revision, context, try_with: None };
         (response, command) = change.predict(&kernel.fleet, &reports).await?;
@@ -172,9 +170,9 @@ async fn plan_for_clients(
         return Err(CallError::Field { field: "clients_only", reason });
     };
     let on_leader = || async {
-        let sent = document_jobs::validate(document.clone()).await?;
+        let document = document_jobs::validate(document.clone()).await?;
         let state = fleet.applied_state();
-        let (document, _) = complete_document(&state, &sent, context).await?;
+        validate_change(&state, &document).await?;
         let heard = fleet.local.status().reporting;
         let is_running = |it: &&Member| it.id == fleet.identity.id || heard.contains(&it.id.0);
         let running: Vec<Member> =
@@ -290,11 +288,7 @@ impl Change<'_> {
 /// Returns the total number of connections that the change would drop. Only the holder counts for a VRRP group. Routed
 /// groups spread connections over all directors, and with a sync daemon each director has a copy of all.
 fn total_dropped_connections(nodes: &[v1::PlannedNode], has_sync_daemon: bool) -> u64 {
-    let held = nodes.iter().filter_map(|it| {
-        // An older agent holds all groups or none.
-        let all = it.connections_cut.saturating_sub(it.routed_connections_cut);
-        it.held_connections_cut.or(it.holding.then_some(all))
-    });
+    let held = nodes.iter().filter_map(|it| it.held_connections_cut);
     let routed = nodes.iter().map(|it| it.routed_connections_cut);
     held.sum::<u64>() + if has_sync_daemon { routed.max().unwrap_or(0) } else { routed.sum() }
 }
@@ -324,7 +318,7 @@ async fn collect_node_plans(
                 let response = kernel.fleet.channels.peer_client(&member).foresee(request).await;
                 let response =
                     response.map(|response| response.into_inner().node.unwrap_or_default());
-                response.map_err(|status| describe_error(&status))
+                response.map_err(|status| one_line(&status))
             };
             let response = timeout_at(deadline, query).await;
             let response = response.unwrap_or_else(|_| Err("request timed out".to_owned()));
@@ -339,13 +333,4 @@ async fn collect_node_plans(
     let mut responses = tasks.join_all().await;
     responses.sort_by_key(|(index, _)| *index);
     responses.into_iter().map(|(_, response)| response).collect()
-}
-
-fn describe_error(status: &Status) -> String {
-    let is_unsupported = status.code() == Code::Unimplemented;
-    if is_unsupported {
-        "its version does not support `lvsctl plan`".to_owned()
-    } else {
-        one_line(status)
-    }
 }

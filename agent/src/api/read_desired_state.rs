@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::document::feature_level::{for_client, needs};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 use tokio::time::Instant;
@@ -57,12 +56,8 @@ where
     }
 }
 
-/// Returns the document of a revision, or the current one for 0, as a client at `client_level` can read it.
-pub(super) fn get_document(
-    state: &State,
-    revision: u64,
-    client_level: u32,
-) -> Result<v1::GetResponse, CallError> {
+/// Returns the document of a revision, or the current one for 0.
+pub(super) fn get_document(state: &State, revision: u64) -> Result<v1::GetResponse, CallError> {
     let current = state.revision();
     let requested = if revision == 0 { current } else { revision };
     let document = if requested == current {
@@ -75,13 +70,9 @@ pub(super) fn get_document(
         })?;
         stored.document
     };
-    let mut notes =
+    let notes =
         if requested == current { describe_drains_and_overrides(state) } else { Vec::new() };
-    let hidden = needs(&document).into_iter().filter(|need| need.level > client_level);
-    notes.extend(
-        hidden.map(|need| format!("{} is omitted: this client is too old to show it", need.path)),
-    );
-    let document = Some((&for_client(&document, client_level)).into());
+    let document = Some((&*document).into());
     Ok(v1::GetResponse { revision: requested, document, stale: false, standing: notes })
 }
 

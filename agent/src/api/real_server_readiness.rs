@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Readiness};
-use lvsmesh_core::version::Feature;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -37,7 +36,7 @@ impl ReadinessBatcher {
         readiness: Readiness,
     ) -> Result<(), CallError> {
         let state = fleet.applied_state();
-        if state.members().len() <= MAX_UNBATCHED_MEMBERS || !state.allows(Feature::Deltas) {
+        if state.members().len() <= MAX_UNBATCHED_MEMBERS {
             return fleet.leader.propose(Command::Ready(readiness)).await.map(drop);
         }
         let fleet = fleet.clone();

@@ -8,7 +8,6 @@ use lvsmesh_core::failover::{FleetView, Hold, Loss, Outage};
 use lvsmesh_core::model::{Member, NodeId, Pool};
 use lvsmesh_core::routed_vips::is_last;
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use lvsmesh_proto::v1;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response};
@@ -57,8 +56,7 @@ pub(super) async fn remove_node(
                 prepare_removal(handover, &name, &context).await?;
                 let pools = pools_listing_node(&handover.fleet.applied_state(), &name);
                 let still_announced = groups_still_announced(&handover.fleet, &name).await;
-                let vacates = handover.fleet.applied_state().allows(Feature::Vacating);
-                let command = Command::Remove { name: name.clone(), vacates };
+                let command = Command::Remove { name: name.clone(), vacates: true };
                 let description = format!("node remove {name}");
                 let outcome =
                     handover.fleet.propose_audited(&context, description, command).await?;
@@ -70,16 +68,13 @@ pub(super) async fn remove_node(
                 Ok(v1::RemoveNodeResponse {
                     id: id.0,
                     pools,
-                    keeps_traffic: !vacates,
+                    keeps_traffic: false,
                     still_announced,
                 })
             },
             async |channels, address| {
                 let (mut leader, request) =
                     (channels.control_client(address), context.request(message.clone()));
-                // An older leader never refuses to remove a holder, and may not support `ForceRemoveNode`.
-                let forced =
-                    forced && handover.fleet.applied_state().allows(Feature::FitnessReports);
                 let response = if forced {
                     leader.force_remove_node(request).await
                 } else {

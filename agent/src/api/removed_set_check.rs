@@ -7,8 +7,6 @@ use lvsmesh_core::document::Fault;
 use lvsmesh_core::membership;
 use lvsmesh_core::model::{Document, Member, NodeId, Vip};
 use lvsmesh_core::state::State;
-use lvsmesh_proto::internal::status::TrackResult;
-use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
 use crate::fleet::calls::call_error::CallError;
@@ -47,14 +45,12 @@ fn find_fault(state: &State, responses: &NodeResponses, document: &Document) -> 
         let view = set_view(state, &voters, &current.failover_set, responses);
         let eligible: Vec<NodeId> = view.ranked().into_iter().map(|(id, _)| id).collect();
         let mut excluded = None;
-        for (id, response) in successful_responses(responses) {
+        for (id, _) in successful_responses(responses) {
             let can_serve = |director: &&Member| match current.is_routed() {
                 true => current.routed.includes(director),
                 false => eligible.contains(&id),
             };
-            if let Some(director) =
-                state.member(id).filter(can_serve).filter(|_| !has_unlisted_item(response))
-            {
+            if let Some(director) = state.member(id).filter(can_serve) {
                 excluded = Some((director, widened.get(&id)?));
             }
         }
@@ -73,13 +69,6 @@ fn find_fault(state: &State, responses: &NodeResponses, document: &Document) -> 
         })
     };
     document.vips.iter().find_map(fault)
-}
-
-/// Whether a mandatory item fails whose sets are unknown, because agents before 0.5.0 do not list them.
-fn has_unlisted_item(response: &SelfResponse) -> bool {
-    let mut items = response.status.iter().flat_map(|status| &status.tracked);
-    response.excluding_items.is_empty()
-        && items.any(|it| it.mandatory && it.outcome() != Some(TrackResult::Passing))
 }
 
 #[cfg(test)]
@@ -102,12 +91,7 @@ mod tests {
         let item = ExcludingItem { name: "mysqld".into(), sets: vec!["db".into()] };
         let failing = SelfResponse { excluding_items: vec![item], ..healthy.clone() };
         let ineligible = SelfResponse { eligible: false, ..failing.clone() };
-        let tracked = vec![v1::TrackedItem { mandatory: true, ..v1::TrackedItem::default() }];
-        let older = SelfResponse {
-            status: Some(v1::NodeStatus { tracked, ..v1::NodeStatus::default() }),
-            ..healthy.clone()
-        };
-        for second in [&failing, &older, &SelfResponse::default()] {
+        for second in [&failing, &SelfResponse::default()] {
             let refusal = message(&failing, second).unwrap();
             assert!(refusal.contains("set `db`") && refusal.contains("item `mysqld`"), "{refusal}");
         }

@@ -17,7 +17,6 @@ use lvsmesh_proto::convert::{decode_entry, encode_entry};
 use lvsmesh_proto::internal::v1::{TriedCheck, TriedSyn, TryChangeRequest, TryChangeResponse};
 use lvsmesh_proto::v1;
 use tokio::time::{Instant, timeout_at};
-use tonic::Code;
 
 use super::authorization::insufficient_role_error;
 use super::document_jobs;
@@ -138,9 +137,6 @@ impl Attempt<'_> {
         let mut peer = self.fleet.channels.peer_client(member);
         match timeout_at(deadline + RESPONSE_MARGIN, peer.try_change(request)).await {
             Ok(Ok(response)) => Ok(decode_results(response.into_inner())),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                Err(warning("that needs version 0.9.0"))
-            }
             Ok(Err(status)) => Err(warning(&one_line(&status))),
             Err(_) => Err(warning("request timed out")),
         }

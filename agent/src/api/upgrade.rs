@@ -1,7 +1,6 @@
 //! `lvsctl upgrade status` and `lvsctl upgrade finalize`.
 
 use lvsmesh_core::document::feature_level::Need;
-use lvsmesh_core::kernel_planner::connection_expiry_warnings;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::version::{Feature, LEVEL};
 use lvsmesh_proto::v1;
@@ -30,34 +29,13 @@ pub(super) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
             Err(error) => v1::NodeVersion { name, error: error.to_string(), ..Default::default() },
         }
     };
-    let features = Feature::ALL.into_iter().chain([
-        Feature::ConnectionExpiry,
-        Feature::NodeReplacement,
-        Feature::FailoverSets,
-        Feature::Suspects,
-        Feature::Confirmations,
-        Feature::LocalDiscovery,
-        Feature::ConflictEvents,
-        Feature::SharedTokens,
-        Feature::SecondPath,
-        Feature::OlderEvents,
-        Feature::OperatorLifetimes,
-        Feature::Trials,
-        Feature::OperatorEvents,
-        Feature::LinkLocalGateways,
-        Feature::SlowStartAfterMaintenance,
-        Feature::RouterKeys,
-        Feature::TrialEvents,
-        Feature::UnprobedFallback,
-        Feature::NodeDown,
-    ]);
-    let pending = features.filter(|feature| !state.allows(*feature));
+    let pending = Feature::ALL.into_iter().filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {
         cluster_version: state.cluster_version(),
         latest: LEVEL,
         nodes: state.members().map(node).collect(),
-        pending: pending.filter_map(Feature::benefit).map(str::to_owned).collect(),
-        warnings: connection_expiry_warnings(&state, state.document(), LEVEL),
+        pending: pending.map(Feature::benefit).map(str::to_owned).collect(),
+        warnings: Vec::new(),
     }
 }
 
@@ -70,8 +48,6 @@ pub(super) async fn finalize_upgrade(
     let message = request.into_inner();
     let need =
         Need { path: "lvsctl".to_owned(), word: "upgrade finalize".to_owned(), level: LEVEL };
-    // Check here as well as on the leader, because an older leader does not support this RPC.
-    fleet.check_member_feature_levels(&need).await?;
     let on_leader = async || {
         let from = fleet.raise_cluster_version(&context, &need).await?;
         let to = fleet.applied_state().cluster_version();

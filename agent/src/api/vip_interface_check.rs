@@ -74,7 +74,7 @@ fn needed_interfaces<'a>(state: &State, document: &'a Document) -> BTreeSet<(Nod
     needed
 }
 
-/// Returns the name and the interfaces of each director that may hold `vip`. Older agents do not report theirs.
+/// Returns the name and the interfaces of each director that may hold `vip`.
 fn reported_interfaces<'a>(
     state: &'a State,
     reports: &'a NodeResponses,

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::io;
 
 use lvsmesh_core::doctor::ports::{NO_ADDRESS, TAKEN};
+use lvsmesh_core::version::OLDEST_RELEASE;
 use lvsmesh_kernel::KernelError;
 
 use crate::api::ServerError;
@@ -42,6 +43,10 @@ pub enum AppError {
     /// The owner record of kernel objects cannot be read or written.
     #[error(transparent)]
     Owned(#[from] OwnedError),
+    #[error(
+        "cannot run beside voter `{node}`: its version {version} is older than {OLDEST_RELEASE}; nothing was changed"
+    )]
+    OlderVoter { node: String, version: String },
     #[error("cannot {doing}")]
     System {
         doing: String,
@@ -71,6 +76,10 @@ impl AppError {
             Self::Server(_) | Self::Page(_) | Self::Front(_) | Self::Lease(_) => {
                 Some(TAKEN.to_owned())
             }
+            Self::OlderVoter { .. } => Some(format!(
+                "upgrade every node to {OLDEST_RELEASE} first, starting with this one; or stop all agents, and then \
+                 install this version on all of them"
+            )),
             Self::Browsers(_) | Self::System { .. } | Self::Ended { .. } => None,
         }
     }

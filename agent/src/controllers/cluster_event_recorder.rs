@@ -20,7 +20,6 @@ use lvsmesh_core::failover::{FleetView, Hold};
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::model::{Member, NodeId, SetName, redacted};
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::sync::watch;
@@ -118,7 +117,7 @@ async fn run_event_recorder(monitor: &EventMonitor, outage_starts: watch::Receiv
         let holds_named_set = !set_facts.is_empty() && leads != Leadership::Own;
         record_facts(&monitor.fleet, with_outage_starts(set_facts, &outage_starts)).await;
         let state = monitor.fleet.serving.state();
-        if monitor.fleet.serving.is_leader_or_holder() && state.allows(Feature::FailureEvents) {
+        if monitor.fleet.serving.is_leader_or_holder() {
             let recorded = &state.events().reported_state().failing;
             script_failures.insert(
                 monitor.fleet.identity.id,
@@ -127,7 +126,6 @@ async fn run_event_recorder(monitor: &EventMonitor, outage_starts: watch::Receiv
             let mut failing = failing_components(monitor, &state);
             let own_conflicts = monitor.fleet.lease.outlook.borrow().address_conflicts.clone();
             let conflicts = own_conflicts.into_iter().chain(other_conflicts.clone());
-            let conflicts = conflicts.filter(|_| state.allows(Feature::ConflictEvents));
             failing.extend(
                 conflicts.map(|(group, reason)| (MonitoredComponent::Addresses(group), reason)),
             );
@@ -234,7 +232,7 @@ async fn record_facts(fleet: &FleetHandle, mut facts: Vec<Fact>) {
             || (matches!(fact, Fact::Holds { .. }) && !state.follows_holder_silently())
     };
     facts.retain(|fact| state.is_news(fact) && !(is_lease_unused && is_skipped(fact)));
-    if facts.is_empty() || !state.allows(Feature::Events) {
+    if facts.is_empty() {
         return;
     }
     let facts = join_all(facts.into_iter().map(|fact| with_reason(fleet, &state, fact))).await;
@@ -318,14 +316,10 @@ fn failing_components(
         .into_iter()
         .map(|(name, reason)| (MonitoredComponent::Target(redacted(&name)), reason));
     let diverged = monitor.observer.faults.diverged_nodes.borrow().clone().into_iter();
-    let replicas = diverged
-        .filter(|_| state.allows(Feature::DivergenceEvents))
-        .map(|(node, difference)| (MonitoredComponent::Replica(node), difference));
-    let paths = monitor
-        .observer
-        .all_path_faults()
-        .into_iter()
-        .filter(|(_, fault)| !fault.is_warning && state.allows(Feature::PathReports));
+    let replicas =
+        diverged.map(|(node, difference)| (MonitoredComponent::Replica(node), difference));
+    let paths =
+        monitor.observer.all_path_faults().into_iter().filter(|(_, fault)| !fault.is_warning);
     sources
         .chain(paths.map(|(service, fault)| (MonitoredComponent::Path(service), fault.message)))
         .chain(registries)
@@ -352,11 +346,10 @@ fn failing_directors(
     };
     let failover = monitor.observer.failover_state.borrow();
     let mut failing = BTreeMap::new();
-    if state.allows(Feature::FitnessReports) {
-        for view in failover.named_views().chain(failover.views.get(&SetName::DEFAULT)) {
-            failing.extend(view.directors.iter().filter_map(|id| failure(view, id)));
-        }
+    for view in failover.named_views().chain(failover.views.get(&SetName::DEFAULT)) {
+        failing.extend(view.directors.iter().filter_map(|id| failure(view, id)));
     }
+
     failing
 }
 

@@ -4,15 +4,13 @@
 //! policy, and starts planned handovers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use lvsmesh_core::director_ranking::Criterion;
 use lvsmesh_core::failover::{Controllers, Inquiries, Inquiry, ItemInquiries, PeerSenders};
-use lvsmesh_core::failover::{FleetView, Hold, Local, Move, NodeView, Posture, Reports, TICK};
+use lvsmesh_core::failover::{FleetView, Local, Move, NodeView, Posture, Reports, TICK};
 use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::internal::v1::FitnessReport;
@@ -27,11 +25,8 @@ use crate::fleet::local::watch_channel::send_if_changed;
 use crate::fleet::reports::fitness_report::{
     MAX_SENDERS, Reassembler, decode, decode_inquiry, encode, split,
 };
-use crate::fleet::reports::fleet_view::{hold_state, node_ids, node_view};
+use crate::fleet::reports::fleet_view::{hold_state, node_ids};
 use crate::lease::{LeaseCommand, Tenure};
-
-/// Below cluster version 5: interval at which a holder without faults polls the other voters' status.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the lease thread exits.
 pub(crate) async fn rank_directors(
@@ -47,8 +42,6 @@ pub(crate) async fn rank_directors(
         postures: BTreeMap::new(),
         peer_senders: PeerSenders::new(),
         handover_tasks: JoinSet::new(),
-        poll_tasks: JoinSet::new(),
-        voters_polled_at: Mono(0),
         takeover_counts: BTreeMap::new(),
         item_inquiries: ItemInquiries::default(),
         reported: NodeView::default(),
@@ -66,8 +59,6 @@ struct RankingDriver {
     peer_senders: PeerSenders,
     /// The planned moves in progress. Each returns its set.
     handover_tasks: JoinSet<SetName>,
-    poll_tasks: JoinSet<Option<FitnessReport>>,
-    voters_polled_at: Mono,
     /// The last takeover count that each other voter reported.
     takeover_counts: BTreeMap<NodeId, u64>,
     item_inquiries: ItemInquiries,
@@ -127,8 +118,7 @@ impl RankingDriver {
         let tracked_item_failures = tracked_results.borrow().failures_by_item();
         if view.preemptive && view.voters.contains(&own_id) {
             let takeovers = fleet.lease.counters.takeovers.get();
-            let is_urgent =
-                state.allows(Feature::Confirmations) && node.is_urgent_after(&self.reported);
+            let is_urgent = node.is_urgent_after(&self.reported);
             self.send_fitness_reports(
                 &FitnessReport {
                     takeovers,
@@ -137,10 +127,6 @@ impl RankingDriver {
                 },
                 view,
             );
-        } else if node.hold == Hold::Leased
-            && (!node.fitness.is_flawless() || now.since(self.voters_polled_at) >= POLL_INTERVAL)
-        {
-            self.poll_voters(now, view);
         }
         self.reported = node;
         self.failover_state.send_replace(FailoverState {
@@ -155,7 +141,7 @@ impl RankingDriver {
     fn inquire(&mut self, now: Mono, state: &State) -> Inquiry {
         let Handover { fleet, observer, config, .. } = &self.handover;
         let is_director = |id: NodeId| state.member(id).is_some_and(|it| it.is_director());
-        if !state.allows(Feature::Confirmations) || !is_director(fleet.identity.id) {
+        if !is_director(fleet.identity.id) {
             return Inquiry::default();
         }
         let reports = self.fitness_reports.iter().filter(|(id, _)| is_director(*id));
@@ -215,9 +201,8 @@ impl RankingDriver {
         let fleet = &self.handover.fleet;
         let datagrams = fleet.lease.counters.report_inbox.take().into_iter();
         let datagrams = datagrams.filter_map(|bytes| FitnessReport::decode(bytes.as_slice()).ok());
-        let polled = std::iter::from_fn(|| self.poll_tasks.try_join_next()).flatten().flatten();
         self.fitness_reports.expire(now);
-        for part in datagrams.chain(polled) {
+        for part in datagrams {
             let from = NodeId(part.node);
             let is_other_voter =
                 from != fleet.identity.id && fleet.raft.status.borrow().voters.contains(&from);
@@ -298,25 +283,6 @@ impl RankingDriver {
                     .inputs
                     .send_command(LeaseCommand::Report(to, report.encode_to_vec()));
             }
-        }
-    }
-
-    /// Polls the other voters by gRPC, because agents before 0.3.0 report their fitness in no other way.
-    fn poll_voters(&mut self, now: Mono, view: &FleetView) {
-        self.voters_polled_at = now;
-        let (fleet, state) = (&self.handover.fleet, self.handover.fleet.applied_state());
-        for member in view
-            .voters
-            .iter()
-            .filter(|id| **id != fleet.identity.id)
-            .filter_map(|id| state.member(*id))
-        {
-            let (fleet, member, document) =
-                (fleet.clone(), member.clone(), state.document().clone());
-            self.poll_tasks.spawn(async move {
-                let response = fleet.query_status(&member).await.ok()?;
-                Some(encode(member.id, now.0, &node_view(&response), &document))
-            });
         }
     }
 }

@@ -20,7 +20,6 @@ use lvsmesh_proto::internal::v1::{OrderRequest, OrderResponse, OrderedService};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tonic::Code;
 
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::reports::node_status::reported_set_holder;
@@ -150,8 +149,6 @@ pub(crate) async fn compare_order(
     let mut peer = task.fleet.channels.peer_client(other);
     let response = match timeout(task.fleet.timeouts.answer, peer.order(request)).await {
         Ok(Ok(response)) => response.into_inner(),
-        // The peer runs an older version, until it is upgraded.
-        Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(None),
         Ok(Err(status)) => return Err(format!("{}: {}", other.name, one_line(&status))),
         // The peer may be about to be replaced. The comparison is retried soon.
         Err(_) => return Ok(None),

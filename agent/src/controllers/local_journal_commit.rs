@@ -1,8 +1,8 @@
 //! Keeps the served state up to date with the Raft log, and commits the changes that the holder applied only locally.
 //!
 //! The commands in the journal of [`ServedState`](crate::fleet::changes::served_state::ServedState) are committed in
-//! one entry with their original timestamps, or one by one below cluster version 5. If another node is the leader by
-//! then, only drains and overrides are sent to it, and it fetches the good results and the moves.
+//! one entry with their original timestamps. If another node is the leader by then, only drains and overrides are sent
+//! to it, and it fetches the good results and the moves.
 
 mod healed_split;
 
@@ -11,7 +11,6 @@ use std::time::Duration;
 use lvsmesh_core::command::{Command, LocalChange, Merge};
 use lvsmesh_core::model::Member;
 use lvsmesh_core::state::{Journal, is_drain_or_override};
-use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::convert::{decode_entry, encode_entry_at};
 use lvsmesh_proto::internal::v1::MergeRequest;
@@ -65,14 +64,10 @@ async fn commit_journal(fleet: &FleetHandle) {
     }
 }
 
-/// Returns the next Raft entry to propose from the local journal: its Unix time in ms, command and journal changes.
-fn next_entry_to_commit(fleet: &FleetHandle) -> Option<(u64, Command, Vec<LocalChange>)> {
+/// Returns the entry that commits the local journal, and the changes in it.
+fn next_entry_to_commit(fleet: &FleetHandle) -> Option<(Command, Vec<LocalChange>)> {
     let merge = fleet.serving.pending_merge();
-    let first = merge.changes.first()?.clone();
-    Some(match fleet.applied_state().allows(Feature::JournalMerge) {
-        true => (unix_ms(), Command::Merge(merge.clone()), merge.changes),
-        false => (first.unix_ms, first.command.clone(), vec![first]),
-    })
+    (!merge.changes.is_empty()).then(|| (Command::Merge(merge.clone()), merge.changes))
 }
 
 async fn commit_next_entry(fleet: &FleetHandle) -> Result<(), String> {
@@ -85,7 +80,7 @@ async fn commit_next_entry(fleet: &FleetHandle) -> Result<(), String> {
         if *fleet.serving.has_served_alone.borrow() {
             return Err("the other directors may have better results".to_owned());
         }
-        let Some((unix_ms, command, changes)) = next_entry_to_commit(fleet) else { return Ok(()) };
+        let Some((command, changes)) = next_entry_to_commit(fleet) else { return Ok(()) };
         // A new leader stays detached for a moment, and then discards some of its health check results.
         if fleet.serving.is_detached()
             && changes
@@ -94,7 +89,7 @@ async fn commit_next_entry(fleet: &FleetHandle) -> Result<(), String> {
         {
             return Err("this director's Raft log has only just recovered".to_owned());
         }
-        fleet.raft.propose_at(unix_ms, command).await.map_err(|error| error.to_string())?;
+        fleet.raft.propose(command).await.map_err(|error| error.to_string())?;
         mark_committed(&changes);
         return Ok(());
     }
@@ -111,7 +106,7 @@ async fn commit_next_entry(fleet: &FleetHandle) -> Result<(), String> {
     if fleet.serving.has_uncommitted_discovery() && !has_fresh_discovery(fleet, &leader).await {
         return Err("the leader has not committed its own discovery results".to_owned());
     }
-    let Some((unix_ms, command, changes)) = next_entry_to_commit(fleet) else { return Ok(()) };
+    let Some((command, changes)) = next_entry_to_commit(fleet) else { return Ok(()) };
     if !changes.iter().all(|change| is_drain_or_override(&change.command)) {
         let is_offering = *fleet.serving.has_served_alone.borrow();
         if is_offering && !fleet.query_status(&leader).await.is_ok_and(|it| !it.has_served_alone) {
@@ -123,13 +118,13 @@ async fn commit_next_entry(fleet: &FleetHandle) -> Result<(), String> {
     }
     let request = MergeRequest {
         from: fleet.identity.id.0,
-        entry: encode_entry_at(unix_ms, &command, "", 0, 0),
+        entry: encode_entry_at(unix_ms(), &command, "", 0, 0),
     };
     let response =
         timeout(fleet.timeouts.leader, fleet.channels.peer_client(leader.grpc).merge(request))
             .await;
     response.map_err(|_| "no response")?.map_err(|status| one_line(&status))?;
-    if let (Command::Merge(_), Some(last)) = (&command, changes.last()) {
+    if let Some(last) = changes.last() {
         // Wait until this node has applied the entry. Otherwise its kernel would briefly revert these changes.
         let _applied =
             timeout(fleet.timeouts.leader, fleet.serving.wait_for_merge(last.number)).await;
@@ -154,12 +149,8 @@ pub(crate) async fn handle_merge_request(
     request: &MergeRequest,
 ) -> Result<(), CallError> {
     let is_valid = |command: &Command| {
-        if let Command::Merge(Merge { changes, .. }) = command {
-            changes.iter().all(|change| is_drain_or_override(&change.command))
-        } else {
-            // A sender that has not applied the new cluster version retries when it has.
-            is_drain_or_override(command) && !fleet.applied_state().allows(Feature::JournalMerge)
-        }
+        matches!(command, Command::Merge(Merge { changes, .. })
+            if changes.iter().all(|change| is_drain_or_override(&change.command)))
     };
     let entry = decode_entry(&request.entry).ok().filter(|entry| is_valid(&entry.command));
     let reason = "expected drains and overrides".to_owned();

@@ -1,4 +1,6 @@
 //! On the leader: reconciles Raft's voters and learners with the fleet's members, one change at a time.
+//!
+//! A new leader first migrates a state of an older cluster version (ADR 0020).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,7 +9,7 @@ use lvsmesh_core::command::Command;
 use lvsmesh_core::fleet_id::FleetId;
 use lvsmesh_core::membership::{self, Change, UnavailableMembers};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::version::Feature;
+use lvsmesh_core::version::OLDEST;
 use lvsmesh_kernel::chain;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -46,12 +48,12 @@ async fn reconcile_membership(task: &Membership) {
         // Any change after this point wakes the wait below.
         let status = statuses.borrow_and_update().clone();
         let state = applied.borrow_and_update().state.clone();
-        if status.settled
-            && status.backed
-            && state.fleet_id().is_none()
-            && state.allows(Feature::FleetId)
-        {
-            assign_fleet_id(&task.fleet).await;
+        let is_migrated = state.cluster_version() >= OLDEST && state.fleet_id().is_some();
+        if status.settled && status.backed && !is_migrated {
+            if let Err(error) = migrate_state(&task.fleet).await {
+                tracing::warn!(error, "cannot migrate the replicated state, retrying");
+                sleep(RETRY_DELAY).await;
+            }
             continue;
         }
         let stopping = resignations.borrow_and_update().keys().copied().collect();
@@ -85,17 +87,14 @@ async fn reconcile_membership(task: &Membership) {
     }
 }
 
-/// Assigns an ID to a fleet that was created before 0.3.0.
-async fn assign_fleet_id(fleet: &FleetHandle) {
-    let command = random_bits().map(|bits| Command::SetFleetId(FleetId::for_upgraded_fleet(bits)));
-    let proposed = match command {
-        Ok(command) => fleet.raft.propose(command).await.map_err(|error| chain(&error)),
-        Err(error) => Err(error.to_string()),
-    };
-    if let Err(error) = proposed {
-        tracing::warn!(error, "cannot assign the fleet ID, retrying");
-        sleep(RETRY_DELAY).await;
+/// Raises the cluster version to that of the previous release, and assigns a fleet ID if there is none.
+async fn migrate_state(fleet: &FleetHandle) -> Result<(), String> {
+    fleet.raft.raise_to_oldest_version().await.map_err(|error| chain(&error))?;
+    if fleet.applied_state().fleet_id().is_none() {
+        let id = FleetId::for_upgraded_fleet(random_bits().map_err(|error| error.to_string())?);
+        fleet.raft.propose(Command::SetFleetId(id)).await.map_err(|error| chain(&error))?;
     }
+    Ok(())
 }
 
 /// Returns the members that have not responded to this leader for [`UNREACHABLE_TIMEOUT`], and updates `since`.

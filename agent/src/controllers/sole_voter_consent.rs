@@ -8,7 +8,6 @@ use lvsmesh_core::sole_voter::{LogPosition, Objection};
 use lvsmesh_proto::internal::v1::{ConsentRequest, ConsentResponse};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tonic::Code;
 
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local::node_faults::{lead_alone_command, restored_disk_message};
@@ -87,19 +86,8 @@ async fn call_consent_rpc(
         last_term: last_position.term,
         last_index: last_position.index,
     };
-    match fleet.channels.peer_client(director).consent(request).await {
-        Ok(response) => Ok(response.into_inner()),
-        // An agent before 0.3.0 has no right to lead alone that it could give up. Its status is the best available
-        // evidence.
-        Err(status) if status.code() == Code::Unimplemented => {
-            let status = fleet.query_status(director).await.map_err(|error| error.to_string())?;
-            let leading = (status.raft_leader == director.id.0).then_some(Objection::Leading);
-            Ok(consent_response(
-                leading.or((status.commit > last_position.index).then_some(Objection::Ahead)),
-            ))
-        }
-        Err(status) => Err(one_line(&status)),
-    }
+    let response = fleet.channels.peer_client(director).consent(request).await;
+    response.map(tonic::Response::into_inner).map_err(|status| one_line(&status))
 }
 
 pub(crate) async fn handle_consent_request(

@@ -18,13 +18,11 @@ use lvsmesh_core::failover::{self, FleetView, Move, Progress, Route, Step};
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::membership::missing_vote_reason;
 use lvsmesh_core::model::{Member, NodeId, SetName};
-use lvsmesh_core::version::Feature;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::internal::v1::{SelfResponse, SyncLogRequest};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
-use tonic::Code;
 use tracing::Instrument as _;
 
 use crate::config::Config;
@@ -319,8 +317,6 @@ async fn record_handover_reason(fleet: &FleetHandle, reason: String) {
     if is_holder {
         let vips = format_vips(state.document().groups_in(&SetName::DEFAULT));
         tracing::info!(vips, reason, "preparing to hand over the VIPs");
-    }
-    if is_holder && state.allows(Feature::Events) {
         let holder = (!state.document().is_all_routed()).then_some(fleet.identity.id);
         let _committed = fleet.raft.propose(Command::Seen(handover_facts(holder, reason))).await;
     }
@@ -338,7 +334,7 @@ fn handover_facts(holder: Option<NodeId>, reason: String) -> Vec<Fact> {
 fn withdraw_handover_reason(fleet: &FleetHandle) {
     fleet.withdraw_set_handover(&SetName::DEFAULT);
     let is_leader = fleet.raft.status.borrow().leading;
-    if is_leader && fleet.applied_state().allows(Feature::Events) {
+    if is_leader {
         let raft = fleet.raft.clone();
         tokio::spawn(async move {
             let command = Command::Seen(vec![Fact::Yields { why: String::new() }]);
@@ -360,11 +356,8 @@ async fn probe_voter_log_write(fleet: &FleetHandle, voter: NodeId) -> (NodeId, O
 async fn request_log_write(fleet: &FleetHandle, member: &Member) -> Option<bool> {
     let mut first_failure = None;
     loop {
-        match fleet.channels.peer_client(member).sync_log(SyncLogRequest {}).await {
-            Ok(response) => return Some(response.into_inner().written),
-            // An older agent does not implement the test, and counts as passing.
-            Err(status) if status.code() == Code::Unimplemented => return Some(true),
-            Err(_) => {}
+        if let Ok(response) = fleet.channels.peer_client(member).sync_log(SyncLogRequest {}).await {
+            return Some(response.into_inner().written);
         }
         if first_failure.get_or_insert_with(Instant::now).elapsed() >= PATH_CHANGE_TIMEOUT {
             return None;

@@ -188,14 +188,7 @@ fn parse_credentials<'a>(
         "1" => Some(true),
         _ => None,
     };
-    let first = fields.next().ok_or(Unreadable)?;
-    let realtime = match flag(first) {
-        Some(realtime) => realtime,
-        // An older agent sends its lease duration first. It can have a newer guard if the binary was replaced and its
-        // original guard died.
-        None if first.parse::<u64>().is_ok() => fields.next().and_then(flag).ok_or(Unreadable)?,
-        None => return Err(Unreadable),
-    };
+    let realtime = fields.next().and_then(flag).ok_or(Unreadable)?;
     let id = parse_field(fields)?;
     let secret = parse_hex(fields.next().ok_or(Unreadable)?)?.try_into().map_err(|_| Unreadable)?;
     let fleet = parse_name(fields)?;

@@ -410,8 +410,7 @@ impl Doctor {
                 let (started_at, sent_ms) = (Instant::now(), now_unix_ms());
                 let status = fleet.query_status(&member).await.ok()?;
                 let round_trip = started_at.elapsed();
-                // Older versions do not report their time.
-                (status.unix_ms != 0).then(|| Offset {
+                Some(Offset {
                     ahead: clock_offset_ms(sent_ms, round_trip, status.unix_ms),
                     member: member.name,
                 })

@@ -10,7 +10,6 @@ use lvsmesh_core::command::Command;
 use lvsmesh_core::pki::ca_rotation::{Next, RotationStep};
 use lvsmesh_core::pki::lease_keys::{KeyName, KeyStep, NextStep};
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::chain;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -79,8 +78,7 @@ async fn drive_rotations(pki: Pki, mut applied: watch::Receiver<Applied>) {
 /// Whether a rotation is in progress or needed.
 fn is_rotation_pending(state: &State) -> bool {
     let key_step = state.lease_keys().next(state.last_to_leave(), std::iter::empty(), true);
-    state.authorities().rotation.is_some()
-        || key_step != NextStep::Nothing && state.allows(Feature::LeaseKeyRotation)
+    state.authorities().rotation.is_some() || key_step != NextStep::Nothing
 }
 
 async fn advance_ca_rotation(
@@ -126,7 +124,6 @@ async fn advance_lease_key_rotation(
     let step = match state.lease_keys().next(state.last_to_leave(), ids, wait_for_unreachable) {
         NextStep::Nothing | NextStep::Wait => return Ok(()),
         NextStep::Take(step) => step,
-        NextStep::Make if !state.allows(Feature::LeaseKeyRotation) => return Ok(()),
         NextStep::Make => KeyStep::Offer(generate_lease_key(pki, state)?),
     };
     match step {

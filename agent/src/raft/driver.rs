@@ -437,21 +437,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
 
     /// Like [`Driver::execute_effects`], but replays entries that were applied before this process started.
     fn replay_effects(&mut self, effects: Vec<NodeEffect>) -> Result<(), RaftError> {
-        let stored_applied = self.node.store().applied();
-        let mut remaining = Vec::new();
-        for effect in effects {
-            if let NodeEffect::Restore { index, data } = &effect
-                && *index <= stored_applied
-            {
-                self.state_machine.restore(*index, data)?;
-            } else if let NodeEffect::Apply(committed) = &effect
-                && committed.index <= stored_applied
-            {
-                self.state_machine.replay(committed)?;
-            } else {
-                remaining.push(effect);
-            }
-        }
+        let remaining = self.state_machine.replay(effects, self.node.store().applied())?;
         self.state_tx.send_replace(self.state_machine.to_applied());
         self.execute_effects(remaining)
     }
@@ -507,6 +493,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
         let (entries, bytes) = self.state_machine.log_size_since_snapshot(self.node.view().applied);
         if entries >= self.compaction.max_entries
             || bytes >= self.compaction.max_bytes
+            || self.state_machine.has_outdated_snapshot()
             || self.state_machine.replay_time() >= self.compaction.max_replay_time
         {
             self.compact()?;

@@ -60,15 +60,6 @@ pub enum ProposeError {
         "another Raft membership change is in progress, or this one is not valid for the current membership"
     )]
     Configuration,
-    /// A member might not be able to decode the entry. The proposal had no effect.
-    #[error(
-        "the Raft log entry requires cluster version {needed}, but the fleet is at cluster version {cluster_version}"
-    )]
-    NotFinalized {
-        /// The cluster version that the entry requires.
-        needed: u32,
-        cluster_version: u32,
-    },
     /// Another leader has overwritten the entry. The proposal almost certainly had no effect.
     #[error("leadership changed before the change was committed")]
     Lost,

@@ -12,6 +12,7 @@ use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::peer_identity::FleetView;
 use lvsmesh_core::sole_voter::{LogPosition, Objection};
 use lvsmesh_core::time::Mono;
+use lvsmesh_core::version::OLDEST;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use lvsmesh_proto::convert;
 use prost::Message as _;
@@ -117,11 +118,26 @@ impl RaftHandle {
         unix_ms: u64,
         command: Command,
     ) -> Result<Outcome, ProposeError> {
-        // Every entry passes this check, so no task can accidentally make a downgrade impossible.
-        let cluster_version = self.state.borrow().state.cluster_version();
-        if !command.is_allowed_at(cluster_version) {
-            return Err(ProposeError::NotFinalized { needed: command.level(), cluster_version });
+        self.raise_to_oldest_version().await?;
+        self.append(unix_ms, command).await
+    }
+
+    /// Raises the cluster version to [`OLDEST`] if it is lower. Every proposal waits for that, so that no new entry is
+    /// applied under the rules of an older version.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::propose`].
+    pub(crate) async fn raise_to_oldest_version(&self) -> Result<(), ProposeError> {
+        let from = self.state.borrow().state.cluster_version();
+        if from < OLDEST {
+            self.append(unix_ms(), Command::Finalize { level: OLDEST }).await?;
+            tracing::info!(from, to = OLDEST, "cluster version raised");
         }
+        Ok(())
+    }
+
+    async fn append(&self, unix_ms: u64, command: Command) -> Result<Outcome, ProposeError> {
         if self.fault().is_some() {
             return Err(ProposeError::Disk);
         }

@@ -49,7 +49,7 @@ use raft::eraftpb::{
 };
 use raft::{RawNode, SnapshotStatus, StateRole};
 
-pub(crate) use self::replay::into_store_error;
+pub(crate) use self::replay::{into_store_error, read_stored_log};
 use super::status::RaftStatus;
 use super::storage::{Batch, LogStore, StoreError};
 use early_send::EarlySend;
@@ -154,7 +154,8 @@ impl<S: LogStore> Node<S> {
     ///
     /// If the store belongs to no node, or cannot be read.
     pub fn new(store: S, priority: i64) -> Result<(Self, Vec<NodeEffect>), StoreError> {
-        let (id, mut effects) = replay::replay_stored_log(&store)?;
+        let id = store.id().ok_or_else(|| StoreError::Vacant { path: store.path().to_owned() })?;
+        let mut effects = read_stored_log(&store, store.applied())?;
         let config = raft::Config {
             id: id.0,
             applied: store.applied(),

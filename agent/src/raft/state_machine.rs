@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Outcome};
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::OLDEST;
 use lvsmesh_proto::convert;
 use nix::time::ClockId;
 use tracing::field::Empty;
 use tracing::info_span;
 
 use super::error::RaftError;
-use super::node::Committed;
+use super::node::{Committed, NodeEffect};
 use super::status::Applied;
 use crate::telemetry::event_logger::{EntryOrigin, EventLogger};
 use crate::telemetry::propagate;
@@ -36,6 +37,8 @@ pub(super) struct StateMachine {
     /// CPU time that those entries took, and that a restart would spend on them again.
     replay_time: Duration,
     snapshot_index: u64,
+    /// The cluster version in the last snapshot.
+    snapshot_version: Option<u32>,
     /// Index and size of the applied entries that are still in the log, oldest first.
     entry_sizes: VecDeque<(u64, u64)>,
 }
@@ -50,7 +53,8 @@ impl StateMachine {
         let state = convert::decode_snapshot(data)
             .map_err(|source| RaftError::Snapshot { index, source })?;
         let empty = Self::new(self.proposer_id, self.event_logger.clone());
-        *self = Self { state, snapshot_index: index, ..empty };
+        let snapshot_version = Some(state.cluster_version());
+        *self = Self { state, snapshot_index: index, snapshot_version, ..empty };
         Ok(())
     }
 
@@ -83,8 +87,30 @@ impl StateMachine {
         }))
     }
 
-    /// Reapplies an entry that a previous run had applied, without a trace.
-    pub(super) fn replay(&mut self, committed: &Committed) -> Result<(), RaftError> {
+    /// Executes the effects that restore the state up to the entry `last`, without traces. Returns the other effects.
+    pub(super) fn replay(
+        &mut self,
+        effects: Vec<NodeEffect>,
+        last: u64,
+    ) -> Result<Vec<NodeEffect>, RaftError> {
+        let mut remaining = Vec::new();
+        for effect in effects {
+            if let NodeEffect::Restore { index, data } = &effect
+                && *index <= last
+            {
+                self.restore(*index, data)?;
+            } else if let NodeEffect::Apply(committed) = &effect
+                && committed.index <= last
+            {
+                self.replay_entry(committed)?;
+            } else {
+                remaining.push(effect);
+            }
+        }
+        Ok(remaining)
+    }
+
+    fn replay_entry(&mut self, committed: &Committed) -> Result<(), RaftError> {
         let index = committed.index;
         let cpu_time_before = thread_cpu_time();
         let entry = convert::decode_entry(&committed.data)
@@ -135,6 +161,12 @@ impl StateMachine {
         (applied.saturating_sub(self.snapshot_index), self.bytes_since_snapshot)
     }
 
+    /// Whether a restart would still replay entries of an older cluster version, although the fleet has left it.
+    pub(super) fn has_outdated_snapshot(&self) -> bool {
+        self.snapshot_version.is_some_and(|it| it < OLDEST)
+            && self.state.cluster_version() >= OLDEST
+    }
+
     pub(super) const fn replay_time(&self) -> Duration {
         self.replay_time
     }
@@ -142,6 +174,7 @@ impl StateMachine {
     /// Encodes the state as a snapshot at index `applied`, and resets the compaction counters.
     pub(super) fn take_snapshot(&mut self, applied: u64) -> Vec<u8> {
         self.snapshot_index = applied;
+        self.snapshot_version = Some(self.state.cluster_version());
         self.bytes_since_snapshot = 0;
         self.replay_time = Duration::ZERO;
         convert::encode_snapshot(&self.state)
@@ -225,7 +258,10 @@ mod tests {
     fn replayed_entry_has_no_trace() {
         let mut machine = StateMachine::default();
         machine
-            .replay(&sample_entry(5, "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"))
+            .replay_entry(&sample_entry(
+                5,
+                "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
+            ))
             .unwrap();
         let published = machine.to_applied();
         assert_eq!((published.state.applied(), published.traceparent.as_str()), (5, ""));
@@ -259,6 +295,18 @@ mod tests {
         other.restore(6, &data).unwrap();
         assert_eq!(other.to_applied().state, machine.to_applied().state);
         assert_eq!(other.log_size_since_snapshot(8), (2, 0));
+    }
+
+    #[test]
+    fn snapshot_is_outdated_from_the_raise_of_the_cluster_version_until_the_next_one() {
+        let mut machine = StateMachine::default();
+        machine.restore(0, &convert::encode_snapshot(&State::default())).unwrap();
+        assert!(!machine.has_outdated_snapshot());
+        let data = convert::encode_entry(&Command::Finalize { level: OLDEST }, "", 1, 1);
+        machine.apply(&Committed { data, ..sample_entry(1, "") }).unwrap();
+        assert!(machine.has_outdated_snapshot());
+        machine.take_snapshot(1);
+        assert!(!machine.has_outdated_snapshot());
     }
 
     #[test]

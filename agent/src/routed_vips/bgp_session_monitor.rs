@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use lvsmesh_core::command::Export;
 use lvsmesh_core::routed_vips::{ExportMonitor, Session};
-use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::raw_now;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
@@ -34,7 +33,6 @@ pub(super) async fn poll_sessions(shared: &RoutedContext) {
             &ipv4.batch(&addresses[0]) | &ipv6.batch(&addresses[1])
         });
         let sessions = query_daemon(shared, daemon, &batches.collect()).await;
-        let by_family = shared.handles.fleet.applied_state().allows(Feature::PathReports);
         let export = |(group, addresses): (&String, &[BTreeSet<IpAddr>; 2])| {
             let Ok(sessions) = &sessions else { return (group.clone(), Export::Unknown) };
             let families = monitors.entry(group.clone()).or_default().iter_mut().zip(addresses);
@@ -43,10 +41,7 @@ pub(super) async fn poll_sessions(shared: &RoutedContext) {
                     .filter(|_| !family_addresses.is_empty())
             });
             let export = exports.reduce(Export::of_both).unwrap_or_default();
-            (
-                group.clone(),
-                if by_family || export.failure().is_none() { export } else { Export::No },
-            )
+            (group.clone(), export)
         };
         send_if_changed(&shared.exports, groups.iter().map(export).collect());
         shared.handles.routes.send_modify(|routes| routes.bgp_sessions = Some(sessions));

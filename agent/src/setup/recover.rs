@@ -17,9 +17,9 @@ use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::pki::lease_keys::LeaseKeys;
 use lvsmesh_core::state::{Inconsistent, MAX_FORMER_MEMBERS, State};
 use lvsmesh_kernel::chain;
-use lvsmesh_proto::convert::{self, DecodeError};
-use raft::eraftpb::{ConfState, EntryType, HardState, Snapshot};
-use raft::{GetEntriesContext, Storage as _};
+use lvsmesh_proto::convert::{self};
+use raft::Storage as _;
+use raft::eraftpb::{ConfState, HardState, Snapshot};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
@@ -28,6 +28,7 @@ use super::bootstrap::log_path;
 use crate::config::Config;
 use crate::node::identity::{Identity, IdentityError, random_key};
 use crate::raft::storage::{Batch, LogStore, RedbStore, StoreError};
+use crate::raft::{RaftError, stored_state};
 use crate::transport::authenticator::Authenticator;
 use crate::transport::lease_hmac::LeaseKey;
 
@@ -47,12 +48,8 @@ pub enum RecoverError {
     #[error("an agent is running with the data directory {}", dir.display())]
     Running { dir: PathBuf },
     /// A log entry or the snapshot cannot be decoded.
-    #[error("this version of lvs-agent cannot read entry {index} of the Raft log")]
-    Entry {
-        index: u64,
-        #[source]
-        source: DecodeError,
-    },
+    #[error(transparent)]
+    Replay(#[from] RaftError),
     #[error(
         "this node joined but never received the fleet's state, so there is nothing to recover"
     )]
@@ -85,7 +82,8 @@ impl RecoverError {
             Self::Identity(error) => error.hint(),
             Self::Store(error) => error.hint(),
             Self::Running { .. } => Some("stop it first: `systemctl stop lvs-agent`".to_owned()),
-            Self::Entry { .. } => Some("a newer version of lvs-agent wrote this log entry: use that version for the recovery".to_owned()),
+            Self::Replay(RaftError::Store(error)) => error.hint(),
+            Self::Replay(_) => Some("a newer version of lvs-agent wrote this log entry: use that version for the recovery".to_owned()),
             Self::Empty | Self::Removed { .. } => {
                 Some("choose another surviving node; `lvs-agent recover inspect` shows the state of each".to_owned())
             }
@@ -194,29 +192,12 @@ impl StoredNode {
         if raft_state.conf_state.voters.is_empty() || snapshot_index == 0 {
             return Err(RecoverError::Empty);
         }
-        let mut state = convert::decode_snapshot(&snapshot.data)
-            .map_err(|source| RecoverError::Entry { index: snapshot_index, source })?;
         let last = store.last_index().map_err(log_read_error)?;
-        let mut committed_revision = state.revision();
-        let mut next = snapshot_index + 1;
-        while next <= last {
-            let context = GetEntriesContext::empty(false);
-            let entries = store.entries(next, last + 1, None, context).map_err(log_read_error)?;
-            for entry in entries {
-                let index = entry.index;
-                next = index + 1;
-                if entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty() {
-                    let entry = convert::decode_entry(&entry.data)
-                        .map_err(|source| RecoverError::Entry { index, source })?;
-                    state.apply_at(index, entry.unix_ms, entry.command);
-                } else if index > state.applied() {
-                    state.skip(index);
-                }
-                if index <= commit {
-                    committed_revision = state.revision();
-                }
-            }
-        }
+        let state = stored_state(&store, last)?;
+        let committed_revision = match commit < last {
+            true => stored_state(&store, commit)?.revision(),
+            false => state.revision(),
+        };
         let findings = Findings {
             node: identity.name.clone(),
             id: identity.id,

@@ -12,7 +12,6 @@ use lvsmesh_core::health_probes::Differing;
 use lvsmesh_core::model::PoolSource;
 use lvsmesh_core::model::{Check, CheckKind, Discovery, FileSource, NoQuorum, RealServer};
 
-use lvsmesh_core::state::Parts;
 use lvsmesh_proto::v1::StatusResponse;
 
 use lvsmesh_core::health_probes::HealthView;
@@ -353,28 +352,6 @@ fn node_identity_comes_from_replicated_state_not_from_response() {
 }
 
 #[test]
-fn unrotated_lease_key_warning_names_the_removed_node() {
-    let mut fleet = TestFleet::new();
-    fleet.state = State::from_parts(Parts { version: 2, ..fleet.state.parts() }).unwrap();
-    let mut responses = healthy_responses(&fleet);
-    let key_warnings = |fleet: &TestFleet, responses: &NodeResponses| {
-        let key_warnings = build_status(fleet, responses).warnings.into_iter();
-        key_warnings.filter(|line| line.contains("lease key")).collect::<Vec<_>>()
-    };
-    assert_eq!(key_warnings(&fleet, &responses), [""; 0], "nobody has left");
-    fleet.apply_command(Command::Remove { name: "web-1".into(), vacates: false });
-    responses.remove(&WEB_1);
-    assert_eq!(
-        key_warnings(&fleet, &responses),
-        [
-            "removed node web-1 still knows the lease key: upgrade every node and run `lvsctl upgrade finalize` to rotate it"
-        ]
-    );
-    fleet.apply_command(Command::Finalize { level: 4 });
-    assert_eq!(key_warnings(&fleet, &responses), [""; 0], "it is replaced in a moment");
-}
-
-#[test]
 fn no_checks_are_pending_when_state_lags_only_by_a_membership_entry() {
     let mut checked = reference_document();
     checked.pools[0].checks = vec![Check::new(CheckKind::Tcp)];
@@ -410,17 +387,4 @@ fn holder_can_stop_unless_the_standby_awaits_an_advert_that_the_holder_sends() {
     assert_eq!(stop_outage(&responses), "", "the holder has not claimed the group");
     edit_response(&mut responses, LVS_1, |it| it.claimed_groups = vec![group.clone()]);
     assert!(stop_outage(&responses).contains("has not shown yet"));
-}
-
-#[test]
-fn only_a_client_without_failover_sets_gets_no_authority_for_a_named_set() {
-    let vips = vec![v1::VipStatus {
-        failover_set: "db".into(),
-        authority: "vrrp-fallback".into(),
-        ..Default::default()
-    }];
-    let status = StatusResponse { vips, ..StatusResponse::default() };
-    let is_omitted =
-        |level: u32| watch::for_client(status.clone(), level).vips[0].authority.is_empty();
-    assert_eq!([3, 4, 5, 6].map(is_omitted), [false, true, true, false]);
 }

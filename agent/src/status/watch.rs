@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures_util::{Stream, stream};
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::{Feature, UNDECLARED};
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1::{Revision, StatusResponse};
 use tokio::sync::{Mutex, watch};
@@ -47,18 +46,6 @@ pub(crate) async fn query_status(fleet: &FleetHandle, with_pool_servers: bool) -
     status.trial = change_awaiting_confirmation(&state, unix_ms());
     if let Some(non_member) = fleet.membership.non_member() {
         add_non_member_warning(&mut status, &fleet.identity, &non_member);
-    }
-    status
-}
-
-/// Omits the authority of named sets for an `lvsctl` that does not know them, and would report a missing lease.
-pub(crate) fn for_client(mut status: StatusResponse, level: u32) -> StatusResponse {
-    if UNDECLARED < level && level < Feature::FailoverSets.level() {
-        status
-            .vips
-            .iter_mut()
-            .filter(|it| it.is_in_named_set())
-            .for_each(|it| it.authority.clear());
     }
     status
 }

@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::internal::v1::peer_client::PeerClient;
 use lvsmesh_proto::internal::v1::{SelfRequest, SelfResponse};
 use lvsmesh_proto::v1::control_client::ControlClient;
@@ -22,6 +23,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Request;
 use tonic::metadata::MetadataMap;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
 use crate::WAIT_TIMEOUT;
@@ -389,7 +391,7 @@ impl Agent {
         std::fs::remove_dir_all(self.dir.join("data")).unwrap();
     }
 
-    pub(crate) fn control(&self) -> ControlClient<Channel> {
+    pub(crate) fn control(&self) -> Control {
         match self.uses_builtin_ca {
             true => self.local_control(),
             false => control(self, self.operator_credentials.as_ref()),
@@ -419,9 +421,9 @@ impl Agent {
     }
 
     /// Returns a client for the agent's Unix control socket, as used by root.
-    pub(crate) fn local_control(&self) -> ControlClient<Channel> {
+    pub(crate) fn local_control(&self) -> Control {
         let socket = format!("unix:{}", self.dir.join("run/control.sock").display());
-        ControlClient::new(Endpoint::from_shared(socket).unwrap().connect_lazy())
+        control_over(Endpoint::from_shared(socket).unwrap().connect_lazy())
     }
 
     /// Watches the status until `condition` holds. Panics with `description` on timeout.
@@ -517,17 +519,25 @@ fn channel_to(address: Ipv4Addr, client: Option<&Credentials>) -> Channel {
     .connect_lazy()
 }
 
+type DeclareLevel = fn(Request<()>) -> Result<Request<()>, tonic::Status>;
+pub(crate) type Control = ControlClient<InterceptedService<Channel, DeclareLevel>>;
+
+/// Returns a control API client that declares this release's feature level.
+pub(crate) fn control_over(channel: Channel) -> Control {
+    ControlClient::with_interceptor(channel, |mut request| {
+        lvsmesh_proto::version::set_client_level(request.metadata_mut(), LEVEL);
+        Ok(request)
+    })
+}
+
 /// Returns a control API client for `agent` with the given credentials.
-pub(crate) fn control(agent: &Agent, client: Option<&Credentials>) -> ControlClient<Channel> {
-    ControlClient::new(channel(agent, client))
+pub(crate) fn control(agent: &Agent, client: Option<&Credentials>) -> Control {
+    control_over(channel(agent, client))
 }
 
 /// Returns a control API client for the agent at `address`.
-pub(crate) fn control_at(
-    address: Ipv4Addr,
-    client: Option<&Credentials>,
-) -> ControlClient<Channel> {
-    ControlClient::new(channel_to(address, client))
+pub(crate) fn control_at(address: Ipv4Addr, client: Option<&Credentials>) -> Control {
+    control_over(channel_to(address, client))
 }
 
 /// Calls the peer API's `Self` method on `agent`, with the agent's own node credentials.

@@ -1,8 +1,9 @@
 //! Third-party gRPC clients: watch streams, the health service and reflection.
 
 use futures_util::future::join_all;
+use lvsmesh_core::version::OLDEST;
 use lvsmesh_proto::v1::control_client::ControlClient;
-use lvsmesh_proto::v1::{ApplyRequest, GetRequest, StatusRequest};
+use lvsmesh_proto::v1::{ApplyOnTrialRequest, ApplyRequest, GetRequest, StatusRequest};
 use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
 use tonic::Code;
@@ -140,4 +141,44 @@ async fn reflection_lists_public_services_and_health_follows_quorum() {
     let agent = health.check(health_request("")).await.unwrap().into_inner();
     assert_eq!(agent.status, ServingStatus::Serving as i32, "it still answers");
     drop(request_tx);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn client_without_the_oldest_level_reads_every_key_and_cannot_apply() {
+    fn declaring<T>(level: Option<u32>, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        if let Some(level) = level {
+            lvsmesh_proto::version::set_client_level(request.metadata_mut(), level);
+        }
+        request
+    }
+
+    let fleet = Fleet::new("levels").await;
+    let leader = fleet.start_first_agent("n1", &["director"]).await;
+    let follower = fleet.start_joined_agent("n2", &["director"], &leader).await;
+    let mut change = apply_request(1, None);
+    change.document.as_mut().unwrap().pools[0].suspect = Some(false);
+    leader.control().apply(change).await.unwrap();
+
+    for level in [None, Some(OLDEST - 1)] {
+        for agent in [&leader, &follower] {
+            let mut client = ControlClient::new(channel(agent));
+            let read = client.get(declaring(level, GetRequest::default())).await.unwrap();
+            assert_eq!(read.get_ref().revision, 1);
+            assert_eq!(read.into_inner().document.unwrap().pools[0].suspect, Some(false));
+
+            let change = Some(apply_request(2, None));
+            let pending = ApplyOnTrialRequest { change, confirm_within_ms: 60_000 };
+            for refusal in [
+                client.apply(declaring(level, apply_request(2, None))).await.unwrap_err(),
+                client.apply_on_trial(declaring(level, pending)).await.unwrap_err(),
+            ] {
+                assert_eq!(refusal.code(), Code::FailedPrecondition, "{refusal}");
+                assert_eq!(refusal.get_details_error_info().unwrap().reason, "CLIENT_TOO_OLD");
+                let hint = refusal.metadata().get_bin("lvsmesh-hint-bin").unwrap();
+                let hint = String::from_utf8(hint.to_bytes().unwrap().to_vec()).unwrap();
+                assert!(hint.contains("`lvsmesh-level: "), "{hint}");
+            }
+        }
+    }
 }

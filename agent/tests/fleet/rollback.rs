@@ -3,7 +3,6 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use lvsmesh_proto::v1::control_client::ControlClient;
 use lvsmesh_proto::v1::{
     ApplyOnTrialRequest, ApplyRequest, ConfirmRequest, GetRequest, HistoryRequest,
     ListEventsRequest, RollBackPendingRequest, Trial, VersionRequest,
@@ -106,7 +105,7 @@ async fn unconfirmed_change_rolls_back_after_leader_kill_or_client_disconnect() 
     let (cut, is_cut) = watch::channel(false);
     let address = start_lossy_proxy(&n2, is_cut).await;
     let channel = Endpoint::from_shared(format!("http://{address}")).unwrap().connect_lazy();
-    let mut proxied = ControlClient::new(channel);
+    let mut proxied = crate::agent::control_over(channel);
     proxied.get(GetRequest::default()).await.unwrap();
     cut.send_replace(true);
     let call = tokio::time::timeout(
@@ -151,7 +150,7 @@ async fn retry_with_same_request_id_applies_change_once() {
     let (cut, is_cut) = watch::channel(false);
     let address = start_lossy_proxy(&n2, is_cut).await;
     let channel = Endpoint::from_shared(format!("http://{address}")).unwrap().connect_lazy();
-    let mut proxied = ControlClient::new(channel);
+    let mut proxied = crate::agent::control_over(channel);
     proxied.version(VersionRequest {}).await.unwrap();
     cut.send_replace(true);
     let lost =

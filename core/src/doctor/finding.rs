@@ -50,8 +50,6 @@ macro_rules! checks {
 checks! {
     /// A node does not respond.
     Unreachable "unreachable",
-    /// A node's version is too old to run the doctor.
-    Outdated "outdated",
     /// Whether the machine is a node of the fleet.
     Membership "membership",
     /// `agent.toml`, or the fleet data that the agent has stored.

@@ -30,14 +30,14 @@ settings! {
         .default("all");
     Key::new("through", Kind::Word(&THROUGH),
         "`vip` sends the probe to the VIP on the real server, like client traffic. Only for connection-based checks; \
-        not with `forwarding: nat`").defaults_to(literal!("address")) => through.since(3);
+        not with `forwarding: nat`").defaults_to(literal!("address")) => through.omit_default();
     Key::new("by", Kind::Word(&BY), "Where the check runs; not for `ping`")
-        .defaults_to(literal!("director")) => by.since(3);
+        .defaults_to(literal!("director")) => by.omit_default();
     Key::new("source", Kind::Text("network or address"),
         "Network that selects the probes' source address from `checks.source_addresses` or `addresses` in the \
         director's `agent.toml`; not for `command`, `file` and `ping`").default("as routed");
     Key::new("fwmark", Kind::Number(&MARK), "Firewall mark of the probes; not for `command`, `file` and `ping`")
-        => fwmark.since(3);
+        => fwmark.omit_default();
     Key::new("interval", Kind::Duration(&INTERVAL), "Time between probes; keepalived's `delay_loop`")
         .defaults_to(literal!("6s")) => interval;
     Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of a probe").defaults_to(literal!("3s")) => timeout;
@@ -48,7 +48,7 @@ settings! {
     Key::new("delay_before_retry", Kind::Duration(&RETRY_DELAY), "Time between a failed probe and its retry")
         .defaults_to(literal!("3s")) => delay_before_retry;
     Key::new("rise", Kind::Number(&RISE), "Consecutive successes before a real server is up again")
-        .defaults_to(literal!(1)) => rise.since(3);
+        .defaults_to(literal!(1)) => rise.omit_default();
     Key::new("host", Kind::Text("host name or address"),
         "`tls`, `http`, `https`, `grpc`, `grpcs`: Host header and SNI").default("the real server's address") => host;
     Key::new("verify", Kind::Boolean,

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::feature_level::has_level_5_spelling;
 use super::grammar::limits::PORT;
 use super::grammar::{
     At, Difference, Faults, Findings, Keywords, Map, Object, Value, address, integer,
@@ -26,7 +25,7 @@ settings! {
         "Whether established connections survive a failover").defaults_to(literal!("drop")) => connections;
     Key::new("notrack", Kind::Boolean,
         "Lets FINs and resets pass a director's firewall that drops invalid packets, as ufw and firewalld do. Implied \
-         by `source_nat`").defaults_to(literal!(false)) => notrack.since(6);
+         by `source_nat`").defaults_to(literal!(false)) => notrack.omit_default();
 }
 
 settings! {
@@ -270,5 +269,15 @@ pub(super) fn diff(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
     }
     difference.compare_field("ipvs.connections", old.connections.name(), new.connections.name());
     SETTINGS.diff_keys("ipvs.", "notrack", (old, new), difference);
-    SETTINGS.diff_newer_keys("ipvs.", (old, new), difference);
+    SETTINGS.diff_appended_keys("ipvs.", (old, new), difference);
+}
+
+/// Whether cluster versions below 6 could have stored `sysctls`. They store an unset profile as `kernel` if there are
+/// `values`, and `kernel` as unset if there are none.
+fn has_level_5_spelling(sysctls: &Sysctls) -> bool {
+    match sysctls.profile {
+        SysctlProfile::Recommended => true,
+        SysctlProfile::Kernel => !sysctls.values.is_empty(),
+        SysctlProfile::Unset => sysctls.values.is_empty(),
+    }
 }

@@ -38,15 +38,15 @@ settings! {
         Must be less than `quorum`").defaults_to(literal!(0));
     Key::new("on_failure", Kind::Word(&ON_FAILURE),
         "What happens to a real server that fails its health check. `remove` ends its connections. `drain` keeps them, \
-        with weight 0").defaults_to(literal!("remove")) => on_failure.since(3);
+        with weight 0").defaults_to(literal!("remove")) => on_failure.omit_default();
     Key::new("new_servers", Kind::Word(&NEW_SERVERS),
         "State of a new real server until its first check result. A real server that is already up in another pool \
-        starts as up").defaults_to(literal!("up")) => new_servers.since(3);
+        starts as up").defaults_to(literal!("up")) => new_servers.omit_default();
     Key::new("slow_start", Kind::Duration(&SLOW_START),
-        "A recovered or undrained server reaches its weight in ten steps over this time") => slow_start.since(3);
+        "A recovered or undrained server reaches its weight in ten steps over this time") => slow_start.omit_default();
     Key::new("suspect", Kind::Boolean,
         "When a real server's agent reports a closed listener or goes silent, runs the checks at once. If one fails, \
-        the server gets no new connections during the retries").defaults_to(literal!(true)) => suspect.since(7);
+        the server gets no new connections during the retries").defaults_to(literal!(true)) => suspect.appended();
 }
 
 pub(crate) const ON_FAILURE: Keywords<OnFailure> =

@@ -27,7 +27,7 @@ settings! {
         => blackhole.omit_default();
     Key::new("onlink", Kind::Boolean,
         "Treat the gateway as directly reachable, even if it is in no subnet of the interface. Requires `via` and \
-         `interface`").defaults_to(literal!(false)) => onlink.since(10);
+         `interface`").defaults_to(literal!(false)) => onlink.appended();
 }
 
 settings! {

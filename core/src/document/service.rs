@@ -54,7 +54,7 @@ settings! {
         must be in the same failover set as `vip`")
         => gateway;
     Key::new("source_nat", Kind::Boolean, "With `nat`: real servers see the director's address instead of the \
-        client's, and need no route through it").defaults_to(literal!(false)) => source_nat.since(6);
+        client's, and need no route through it").defaults_to(literal!(false)) => source_nat.omit_default();
     Key::new("persistence", Kind::Duration(&persistence::PERSISTENCE),
         "How long a client stays on its real server, in whole seconds").defaults_to(literal!("0s"));
     Key::new("persistence_netmask", Kind::Text("IPv4 netmask"),
@@ -66,9 +66,9 @@ settings! {
     Key::new("persistence_engine", Kind::Word(&persistence::ENGINE), "Persist by SIP Call-ID; UDP only");
     Key::new("pool", Kind::Name, "Its pool").required() => pool;
     Key::new("probe", Kind::Boolean, "Another director sends a TCP SYN through IPVS every 15 s. A failure is only \
-        reported").defaults_to(literal!(true)) => probe.since(5);
+        reported").defaults_to(literal!(true)) => probe.omit_default();
     Key::new("passive_check", Kind::Boolean, "Reports real servers whose new TCP connections do not complete, or \
-        whose agent finds no listening socket").defaults_to(literal!(true)) => passive_check.since(5);
+        whose agent finds no listening socket").defaults_to(literal!(true)) => passive_check.omit_default();
 }
 
 pub(crate) const SCHEDULER: Keywords<Scheduler> =
@@ -457,5 +457,5 @@ pub(super) fn diff(old: &Service, new: &Service, difference: &mut Difference) {
     SETTINGS.diff_keys("", "gateway source_nat", (old, new), difference);
     persistence::diff(&old.persistence, &new.persistence, difference);
     SETTINGS.diff_keys("", "pool probe passive_check", (old, new), difference);
-    SETTINGS.diff_newer_keys("", (old, new), difference);
+    SETTINGS.diff_appended_keys("", (old, new), difference);
 }

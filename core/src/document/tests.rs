@@ -560,15 +560,6 @@ fn committed_document_is_checked_for_parse_errors_but_not_validation_rules() {
 }
 
 proptest! {
-    #[test]
-    fn get_then_apply_by_older_client_changes_nothing(document in arbitrary::document()) {
-        for client in crate::version::UNDECLARED..=crate::version::LEVEL {
-            let mut visible = feature_level::for_client(&document, client);
-            prop_assert!(feature_level::level(&visible) <= client);
-            feature_level::keep_hidden(&mut visible, &document, client);
-            prop_assert_eq!(&visible, &document);
-        }
-    }
 
     #[test]
     fn document_round_trips_through_encode_and_decode(document in arbitrary::document()) {

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::grammar::{Fault, Faults, Findings};
 use super::vip::{groups_by_address, groups_by_scoped_address};
 use crate::model::{Coexist, Document, Vip};
-use crate::version::Feature;
 use crate::vrrp::virtual_router::shared_routers;
 
 /// A key by which one VIP group depends on an address of another, or shares its adverts.
@@ -116,9 +115,9 @@ fn key_path(document: &Document, group: &Vip, key: &str) -> String {
     format!("vips[{index}].{key}")
 }
 
-/// Returns why a client of feature level `client_level` may not replace `current` with `next`.
+/// Returns why `next` may not replace `current`.
 #[must_use]
-pub fn change_faults(current: &Document, next: &Document, client_level: u32) -> Vec<Fault> {
+pub fn change_faults(current: &Document, next: &Document) -> Vec<Fault> {
     let mut faults = Faults::default();
     for Overlap { on_trial, active } in overlaps(next, current) {
         let shared = on_trial.addresses.iter().find(|address| active.addresses.contains(address));
@@ -137,26 +136,6 @@ pub fn change_faults(current: &Document, next: &Document, client_level: u32) -> 
                 active.name
             ),
         );
-    }
-    if client_level >= Feature::Trials.level() {
-        return faults.0;
-    }
-    let mut refuse = |path: String, group: &Vip| {
-        let message = format!(
-            "VIP group `{}` is on trial, and this client is too old to end that",
-            group.name
-        );
-        faults.hint(&path, message, "upgrade lvsctl");
-    };
-    for Overlap { on_trial, active } in overlaps(current, next) {
-        refuse(key_path(next, active, "addresses"), on_trial);
-    }
-    // The `vip take` of such a client would wait for a claim that never comes.
-    for group in next.trial_groups().filter(|vip| vip.vrrp.coexist == Coexist::Contest) {
-        if current.vip(&group.name).is_some_and(|it| it.trial && it.vrrp.coexist == Coexist::Yield)
-        {
-            refuse(key_path(next, group, "vrrp.coexist"), group);
-        }
     }
     faults.0
 }

@@ -44,34 +44,34 @@ settings! {
         .up_to(*ARBITERS.end()).default("default gateways") => arbiters.omit_default();
     Key::new("unnumbered", Kind::Boolean,
         "Allows an interface without an IPv4 address; adverts use another address of the machine. Use it with \
-         `attach: address` and a prefix length").defaults_to(literal!(false)) => unnumbered.since(4);
+         `attach: address` and a prefix length").defaults_to(literal!(false)) => unnumbered.omit_default();
     Key::new("routes", Kind::List(&Kind::Map(&routes_and_rules::ROUTE)),
-        "Up to 1000 routes that the holder adds").up_to(1000) => routes.since(4);
+        "Up to 1000 routes that the holder adds").up_to(1000) => routes.omit_default();
     Key::new("rules", Kind::List(&Kind::Map(&routes_and_rules::RULE)),
-        "Up to 1000 policy rules that the holder adds").up_to(1000) => rules.since(4);
+        "Up to 1000 policy rules that the holder adds").up_to(1000) => rules.omit_default();
     Key::new("routed", Kind::Map(&routed_vips::ROUTED),
         "Settings for `attach: routed`. The only other keys allowed in such a group are `name`, `addresses`, \
          `directors` and `trial`");
     Key::new("probe", Kind::Boolean,
         "Claims the addresses only if no other host answers ARP or NDP for them. Turn it off if the network answers \
-         every request. With `no_quorum: auto` or `vrrp-fallback`, that needs cluster version 10").defaults_to(literal!(true)) => probe.since(5);
+         every request. With `no_quorum: auto` or `vrrp-fallback`, that needs cluster version 10").defaults_to(literal!(true)) => probe.omit_default();
     Key::new("labels", Kind::List(&Kind::Map(&address_labels::LABEL)),
         "Labels of IPv4 addresses, as `ip address` and `ifconfig` show them. Requires `attach: address`").up_to(220)
-        => labels.since(6);
+        => labels.omit_default();
     Key::new("failover_set", Kind::Name,
         "Groups with the same name move together, independently of other groups. A named set has no lease, and needs \
-         `no_quorum: auto` or `vrrp-fallback`").defaults_to(literal!("default")) => failover_set.since(6);
+         `no_quorum: auto` or `vrrp-fallback`").defaults_to(literal!("default")) => failover_set.omit_default();
     Key::new("directors", Kind::List(&Kind::Name),
         "The only directors that may hold the group, and so its failover set. In a routed group, the same as \
-         `routed.directors`").up_to(1000).default("all") => directors.since(6);
+         `routed.directors`").up_to(1000).default("all") => directors.omit_default();
     Key::new("trial", Kind::Boolean,
         "Only watches the group, while another program serves it. Health checks run, but the fleet never claims the \
          addresses, and changes no kernel for the group or its services. Ending a trial cannot be undone")
-        .defaults_to(literal!(false)) => trial.since(9);
+        .defaults_to(literal!(false)) => trial.appended();
     Key::new("keep_prefix", Kind::Boolean,
         "Adds one IPv4 VIP in each subnet with its prefix length instead of as a host address, unless an address of \
          the machine overlaps that subnet. Requires `attach: address`")
-        .defaults_to(literal!(false)) => keep_prefix.since(10);
+        .defaults_to(literal!(false)) => keep_prefix.appended();
 }
 
 settings! {
@@ -429,7 +429,7 @@ pub(super) fn diff(old: &Vip, new: &Vip, difference: &mut Difference) {
         vrrp::diff(&old.vrrp, &new.vrrp, difference);
     }
     routed_vips::diff(&old.routed, &new.routed, difference);
-    SETTINGS.diff_newer_keys("", (old, new), difference);
+    SETTINGS.diff_appended_keys("", (old, new), difference);
 }
 
 pub(super) fn format_directors(names: &[String]) -> String {

@@ -40,15 +40,15 @@ settings! {
     Key::new("unicast_peers", Kind::List(&Kind::Text("address")), "Up to 32 VRRP routers outside the fleet")
         .up_to(*UNICAST_PEERS.end());
     Key::new("virtual_mac", Kind::Boolean, "Use the VRRP virtual MAC address. Requires `attach: responder`")
-        .defaults_to(literal!(false)) => virtual_mac.since(4);
+        .defaults_to(literal!(false)) => virtual_mac.omit_default();
     Key::new("sources", Kind::List(&Kind::Text("address")),
         "Up to 32 source addresses for adverts, one for each director. A director uses the first one that it has")
         .up_to(*SOURCES.end())
-        .default("the interface's first address") => sources.since(6);
+        .default("the interface's first address") => sources.omit_default();
     Key::new("interface", Kind::Text("1 to 15 bytes"),
         "Network interface for adverts. Groups that set the same one, with the same VRID and IP version, are one \
          virtual router, and need the same `vrrp`, `failover_set` and `trial`. Cannot be combined with `virtual_mac`")
-        .default("the group's") => interface.since(10);
+        .default("the group's") => interface.appended();
 }
 
 enum_fields!(Checksum: CHECKSUM, Coexist: COEXIST);
@@ -359,5 +359,5 @@ pub(super) fn diff(old: &Vrrp, new: &Vrrp, difference: &mut Difference) {
     difference.compare_list("vrrp.source", &old.sources, &new.sources, ToString::to_string);
     let (old_peers, new_peers) = (old.peers.listed(), new.peers.listed());
     difference.compare_list("vrrp.unicast_peer", old_peers, new_peers, ToString::to_string);
-    SETTINGS.diff_newer_keys("vrrp.", (old, new), difference);
+    SETTINGS.diff_appended_keys("vrrp.", (old, new), difference);
 }

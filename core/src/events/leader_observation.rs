@@ -2,7 +2,6 @@
 
 use super::{Event, Kind};
 use crate::model::{NodeId, SetName};
-use crate::version::Feature;
 
 /// A condition that the leader observes and the log does not otherwise record. Facts describe state, not changes, so
 /// they are idempotent: a known fact creates no event.
@@ -100,22 +99,6 @@ pub enum Fact {
     },
 }
 
-impl Fact {
-    /// Returns the feature level that a node needs to decode this fact.
-    pub(crate) const fn required_feature_level(&self) -> u32 {
-        if matches!(self, Self::HoldsSet { .. } | Self::SetUnheld { .. }) {
-            return Feature::FailoverSets.level();
-        }
-        if matches!(self, Self::TrialServed { .. }) {
-            return Feature::TrialEvents.level();
-        }
-        let (Self::Fails { partner, .. } | Self::Works(partner)) = self else {
-            return Feature::Events.level();
-        };
-        partner.required_feature_level()
-    }
-}
-
 /// A component whose failure and recovery are recorded as events.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MonitoredComponent {
@@ -136,17 +119,6 @@ pub enum MonitoredComponent {
 }
 
 impl MonitoredComponent {
-    /// Returns the feature level that a node needs to decode this component.
-    pub(crate) const fn required_feature_level(&self) -> u32 {
-        match self {
-            Self::Source(_) | Self::Registry(_) | Self::Target(_) => Feature::FailureEvents.level(),
-            Self::Addresses(_) => Feature::ConflictEvents.level(),
-            Self::Path(_) => Feature::PathReports.level(),
-            Self::Tracked(_) => Feature::FitnessReports.level(),
-            Self::Replica(_) => Feature::DivergenceEvents.level(),
-        }
-    }
-
     /// Returns the failure event if `failure` is set, or else the recovery event.
     pub(crate) fn into_event(self, failure: Option<String>) -> Event {
         let (kinds, pool, target) = match self {

@@ -8,7 +8,6 @@ use crate::health_probes::HealthView;
 use crate::kernel_planner::set_directors;
 use crate::model::{NodeId, SetName};
 use crate::state::State;
-use crate::version::Feature;
 use crate::vrrp::no_quorum_fallback::Policy;
 
 const UNKNOWN_SET_REASON: &str = "it has not applied the revision that adds the failover set";
@@ -146,7 +145,7 @@ impl FleetView {
             groups: document.groups_in(set).map(|vip| vip.name.clone()).collect(),
             arbitrated: arbitrated.map(|vip| vip.name.clone()).collect(),
             policy: if set.is_default() { policy(state, voters) } else { Policy::Vrrp },
-            preemptive: !set.is_default() || state.allows(Feature::FitnessReports),
+            preemptive: !set.is_default() || state.rules().reports_fitness,
         }
     }
 

@@ -8,7 +8,6 @@ use super::sets::SetReport;
 use crate::director_ranking::{Criterion, Deficit, Fitness, Programs, rank};
 use crate::model::{NodeId, SetName};
 use crate::state::State;
-use crate::version::Feature;
 use crate::vrrp::no_quorum_fallback::Policy;
 
 /// Whether a node holds the VIPs.
@@ -117,7 +116,6 @@ pub fn policy(state: &State, voters: &BTreeSet<NodeId>) -> Policy {
 #[must_use]
 pub fn is_drained(state: &State, id: NodeId) -> bool {
     state.member(id).is_some_and(|member| state.routes().drains.contains_key(&member.name))
-        && state.allows(Feature::FitnessReports)
         && state.document().held().next().is_some()
 }
 
@@ -252,7 +250,7 @@ impl FleetView {
             if self.is_electable(to) {
                 return Some(Move { to, route: self.route(holder, to), deficit });
             }
-            // Older agents take over a VIP only while no node has the lease.
+            // Without preemption, a standby takes over a VIP only while no node has the lease.
             let releases = !self.preemptive && deficit.outweighs_lease(self.policy);
             releases.then_some(Move { to, route: Route::Election, deficit })
         })

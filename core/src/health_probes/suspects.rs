@@ -13,7 +13,6 @@ use crate::command::HealthChange;
 use crate::model::{CheckKind, Member, NodeId, Protocol};
 use crate::state::State;
 use crate::time::Mono;
-use crate::version::Feature;
 
 /// Time after which an unanswered probe makes its real server suspect. The probe goes on until its timeout.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -309,9 +308,7 @@ fn describe(hint: Hint, query: &Query, outcome: &str) -> String {
 #[must_use]
 pub fn watched_ports(state: &State, member: &Member) -> BTreeSet<(Protocol, u16)> {
     let (document, mut ports) = (state.document(), BTreeSet::new());
-    if !state.allows(Feature::Suspects) {
-        return ports;
-    }
+
     for pool in document.pools.iter().filter(|pool| pool.suspect) {
         for server in
             state.real_servers(pool).iter().filter(|it| member.addresses.contains(&it.address))

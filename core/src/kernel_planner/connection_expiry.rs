@@ -9,17 +9,14 @@ use std::collections::BTreeSet;
 use super::director_settings::implied_sysctls;
 use super::document_index::DocumentIndex;
 use crate::model::{Document, OnFailure, Pool, PoolSource, Service, SysctlProfile};
-use crate::state::State;
-use crate::version::Feature;
 
 /// The name of the sysctl below `net/ipv4/vs/`.
 pub const EXPIRE_NODEST_CONN: &str = "expire_nodest_conn";
 
 /// Whether directors set [`EXPIRE_NODEST_CONN`] because the document says nothing about it.
-pub(super) fn expires_connections_by_default(document: &Document, cluster_version: u32) -> bool {
+pub(super) fn expires_connections_by_default(document: &Document) -> bool {
     let sysctls = &document.fleet.ipvs.sysctls;
-    cluster_version >= Feature::ConnectionExpiry.level()
-        && sysctls.profile == SysctlProfile::Unset
+    sysctls.profile == SysctlProfile::Unset
         && !sysctls.values.contains_key(EXPIRE_NODEST_CONN)
         && document.services.iter().any(|service| !service.one_packet)
 }
@@ -42,51 +39,35 @@ pub(super) fn removes_unlisted_servers(
         && (pool.name != service.pool || pool.on_failure != OnFailure::Drain)
 }
 
-/// Returns a warning for each default that starts to affect existing services if the fleet changes to `document` and
-/// `cluster_version`.
+/// Returns a warning for each default that starts to affect existing services if the fleet changes to `document`.
 #[must_use]
-pub fn connection_expiry_warnings(
-    state: &State,
-    document: &Document,
-    cluster_version: u32,
-) -> Vec<String> {
+pub fn connection_expiry_warnings(current: &Document, document: &Document) -> Vec<String> {
     let mut warnings = Vec::new();
-    let current = state.document();
-    let is_set_already = expires_connections_by_default(current, state.cluster_version())
+    let is_set_already = expires_connections_by_default(current)
         || current.fleet.ipvs.sysctls.effective().get(EXPIRE_NODEST_CONN) == Some(&1)
         || implied_sysctls(current).iter().any(|(name, _)| *name == EXPIRE_NODEST_CONN);
-    if !current.services.is_empty()
-        && !is_set_already
-        && expires_connections_by_default(document, cluster_version)
-    {
+    if !current.services.is_empty() && !is_set_already && expires_connections_by_default(document) {
         warnings.push(format!(
-            "fleet.ipvs.sysctls: from cluster version 6, {EXPIRE_NODEST_CONN} is set to 1 by default. Connections to a \
-             removed real server are then reset, also after a false health check failure. This sysctl affects every \
-             IPVS service on the directors; set it to 0 under `values` to keep it disabled"
+            "fleet.ipvs.sysctls: {EXPIRE_NODEST_CONN} is set to 1 by default. Connections to a removed real server are \
+             then reset, also after a false health check failure. This sysctl affects every IPVS service on the \
+             directors; set it to 0 under `values` to keep it disabled"
         ));
     }
-    let removing = services_that_remove_unlisted_servers(document, cluster_version);
-    let removing_now = services_that_remove_unlisted_servers(current, state.cluster_version());
+    let removing = services_that_remove_unlisted_servers(document);
+    let removing_now = services_that_remove_unlisted_servers(current);
     let mut existing = current.services.iter().map(|service| service.name.as_str());
     if existing.any(|name| removing.contains(name) && !removing_now.contains(name)) {
         warnings.push(
-            "fleet.ipvs.sysctls: from cluster version 6, a persistent service removes a real server as soon as it \
-             leaves its discovery source, which resets its connections; set expire_quiescent_template under `values` \
-             to keep draining it"
+            "fleet.ipvs.sysctls: a persistent service removes a real server as soon as it leaves its discovery \
+             source, which resets its connections; set expire_quiescent_template under `values` to keep draining it"
                 .to_owned(),
         );
     }
     warnings
 }
 
-fn services_that_remove_unlisted_servers(
-    document: &Document,
-    cluster_version: u32,
-) -> BTreeSet<&str> {
+fn services_that_remove_unlisted_servers(document: &Document) -> BTreeSet<&str> {
     let mut names = BTreeSet::new();
-    if cluster_version < Feature::ConnectionExpiry.level() {
-        return names;
-    }
     let document_index = DocumentIndex::new(document);
     for (index, service) in document.services.iter().enumerate() {
         let Some((_, pool)) = document_index.vip_and_pool(index, service) else { continue };

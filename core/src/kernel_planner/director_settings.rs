@@ -72,7 +72,7 @@ pub(super) fn plan_director_settings(
         daemon.role = SyncRole::Master;
         director.globals.both_roles = false;
     }
-    if expires_connections_by_default(state.document(), state.cluster_version()) {
+    if expires_connections_by_default(state.document()) {
         let name = Sysctl(format!("net/ipv4/vs/{EXPIRE_NODEST_CONN}"));
         director.sysctls.insert(name, Want::Exactly(1));
     }

@@ -9,7 +9,6 @@ use crate::command::Command;
 use crate::discovery::merge_discovery_result;
 use crate::model::{Discovery, Document, PoolSource, RealServer, Service};
 use crate::state::State;
-use crate::version::Feature;
 
 pub(super) fn services_using<'a>(
     document: &'a Document,
@@ -27,8 +26,6 @@ pub fn discovery_pause(state: &State, pool: &str, has_holder: bool) -> Option<&'
         Some("`push` needs a leader")
     } else if services_using(document, pool).any(|it| document.routed_group(it).is_some()) {
         Some("the directors of a routed VIP group need a leader to keep their tables equal")
-    } else if !state.allows(Feature::LocalDiscovery) {
-        Some("it needs a leader below cluster version 7")
     } else {
         (!has_holder).then_some("there is neither a leader nor a holder")
     }

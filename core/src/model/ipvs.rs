@@ -69,7 +69,7 @@ pub enum SysctlProfile {
     Kernel,
     /// Uses [`Setting::recommended`].
     Recommended,
-    /// The document names no profile. Like `Kernel`, but sets `expire_nodest_conn` from cluster version 6.
+    /// The document names no profile. Like `Kernel`, but sets `expire_nodest_conn`.
     #[default]
     Unset,
 }
@@ -197,11 +197,6 @@ pub const SETTINGS: [Setting; 32] = [
 #[must_use]
 pub fn setting_named(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.name == name)
-}
-
-/// Returns whether a sysctl needs feature level 6.
-pub(crate) fn is_newer_sysctl(name: &str) -> bool {
-    SETTINGS[28..].iter().any(|setting| setting.name == name)
 }
 
 impl Sysctls {

@@ -11,7 +11,6 @@ use crate::membership;
 use crate::model::NodeId;
 use crate::state::State;
 use crate::time::Mono;
-use crate::version::Feature;
 
 /// The interval at which the caller sends [`PeerPaths::probes`].
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(250);
@@ -30,7 +29,7 @@ impl Config {
     #[must_use]
     pub fn new(own_id: NodeId, state: &State, voters: &BTreeSet<NodeId>) -> Self {
         let nodes = &membership::voters(state.members()) | voters;
-        if !state.allows(Feature::SecondPath) || !nodes.contains(&own_id) {
+        if !nodes.contains(&own_id) {
             return Self::default();
         }
         let peers = nodes.iter().filter(|id| **id != own_id).filter_map(|id| state.member(*id));

@@ -8,7 +8,6 @@ use super::route_reports::route_event_kind;
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
 use crate::model::NodeId;
-use crate::version::Feature;
 
 impl State {
     /// Returns one event for each ongoing failure or drain. An event has a timestamp only while the event log contains
@@ -44,9 +43,8 @@ impl State {
         let mut alerts: Vec<Event> =
             unheld.map(|set| holder_event(Kind::VipsLost, set, self.document())).collect();
         for (director, drain) in &self.routes().drains {
-            let has_event =
-                self.allows(Feature::OperatorEvents) && self.member_by_name(director).is_some();
-            alerts.extend(has_event.then(|| director_drain_event(director, Some(drain))));
+            let is_member = self.member_by_name(director).is_some();
+            alerts.extend(is_member.then(|| director_drain_event(director, Some(drain))));
         }
         alerts.extend(reported.silent.iter().filter_map(|id| node_event(*id, Kind::NodeLost)));
         alerts.extend(

@@ -1,12 +1,11 @@
 //! Applies commands to the state.
 
-use super::State;
 use super::derive_events::director_drain_event;
 use super::event_log::AffectedPools;
+use super::{IMPLIED_VERSION, State};
 use crate::command::{AuditRecord, Command, Outcome, Rejection};
 use crate::model::Pool;
 use crate::pki::ca_rotation::Effect;
-use crate::version::Feature;
 
 impl State {
     /// Applies a committed entry that has no timestamp. Total and deterministic: depends only on the state and the
@@ -35,7 +34,7 @@ impl State {
     /// Applies a command that is not in the log. The result is one node's view, and must never be stored or replicated.
     pub fn apply_locally(&mut self, unix_ms: u64, command: Command) -> Outcome {
         let (had_events, affected_pools) =
-            (self.has_event_log(), AffectedPools::for_command(&command));
+            (self.rules().records_events, AffectedPools::for_command(&command));
         let revision = self.revision();
         let outcome = self.execute_command(command, unix_ms);
         if self.revision() != revision {
@@ -49,21 +48,17 @@ impl State {
         outcome
     }
 
-    const fn has_event_log(&self) -> bool {
-        self.recorded_cluster_version >= Feature::Events.level()
-    }
-
     /// Appends the current entry's events to the event log, or discards them if the cluster version has none.
     pub(super) fn commit_entry_events(&mut self, affected_pools: AffectedPools, unix_ms: u64) {
         let mut events = std::mem::take(&mut self.events);
-        if self.has_event_log() {
+        if self.rules().records_events {
             let pool_weights =
                 |pool: &Pool| (self.available_weight(pool), self.required_weight(pool));
             events.commit_entry_events(
                 self.document(),
                 &affected_pools,
                 unix_ms,
-                self.allows(Feature::OlderEvents),
+                self.rules().keeps_older_events,
                 pool_weights,
             );
         } else {
@@ -111,7 +106,7 @@ impl State {
             }
             Command::Enrol(enrol) => self.admit_with_token(enrol).unwrap_or_else(Outcome::Rejected),
             Command::CreateToken { token, unix_ms } => {
-                if self.allows(Feature::TokenEviction) {
+                if self.rules().evicts_tokens {
                     self.join_tokens.evict_unusable_tokens_if_full(unix_ms);
                 }
                 match self.join_tokens.create(token, unix_ms) {
@@ -195,7 +190,7 @@ impl State {
                 Outcome::Rejected(Rejection::UnknownNode { name })
             }
             Command::DrainDirector { name, drain } => {
-                if self.allows(Feature::OperatorEvents)
+                if self.rules().reports_operator_actions
                     && self.routes.drains.get(&name) != drain.as_ref()
                 {
                     self.events.emit(director_drain_event(&name, drain.as_ref()));
@@ -219,7 +214,7 @@ impl State {
                 Outcome::Noted
             }
             Command::Seen(facts) => {
-                self.raise_cluster_version(Feature::Events.level());
+                self.raise_cluster_version(IMPLIED_VERSION);
                 self.events.record_facts(
                     facts,
                     &self.members,
@@ -241,7 +236,7 @@ impl State {
         command: Option<Command>,
         unix_ms: u64,
     ) -> Outcome {
-        self.raise_cluster_version(Feature::Audit.level());
+        self.raise_cluster_version(IMPLIED_VERSION);
         if let Some(outcome) = self.idempotency_cache.get(&record.author, &record.request) {
             return outcome;
         }

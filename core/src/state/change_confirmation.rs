@@ -12,7 +12,6 @@ use super::pending_change::PendingChange;
 use crate::command::{Apply, ConfirmationUpdate, Outcome, Rejection, TentativeChange};
 use crate::events::{Event, Kind};
 use crate::model::text;
-use crate::version::Feature;
 
 impl State {
     /// Applies a change and, if it succeeds, confirms or rolls back any pending change.
@@ -26,7 +25,7 @@ impl State {
         let Some(pending) = self.pending_change.take() else { return Ok(outcome) };
         let is_rollback =
             self.revision() != pending_revision && pending.before == *self.declared_document();
-        if is_rollback && self.allows(Feature::OperatorEvents) {
+        if is_rollback && self.rules().reports_operator_actions {
             let reason = format!("revision {pending_revision} was rolled back by {author}");
             self.events.emit(Event { reason, ..Event::new(Kind::TakenBack) });
         } else {

@@ -9,7 +9,6 @@ use super::{State, discovery_reported_health};
 use crate::command::{Discovered, SourceStatus};
 use crate::events::{Event, Kind};
 use crate::model::{Discovery, Document, Pool, PoolSource, RealServer};
-use crate::version::Feature;
 
 impl State {
     /// Stores a discovery result. Emits an event and updates the slow start of each real server whose health changed.
@@ -75,8 +74,7 @@ impl State {
         pool: &Pool,
         next: &Discovered,
     ) -> Vec<((String, SocketAddr), bool)> {
-        let applies = pool.has_maintenance_mode()
-            && self.recorded_cluster_version >= Feature::SlowStartAfterMaintenance.level();
+        let applies = pool.has_maintenance_mode() && self.rules().starts_slowly_after_maintenance;
         let Some(last) = self.discovered(&pool.name).filter(|_| applies) else { return Vec::new() };
         let changed = last.unlisted.symmetric_difference(&next.unlisted);
         changed
@@ -114,10 +112,9 @@ impl State {
         });
     }
 
-    /// Keeps the listed real servers of a pool that switches to discovery, until the source responds. Older cluster
-    /// versions empty the pool instead, because all members must behave identically.
+    /// Keeps the listed real servers of a pool that switches to discovery, until the source responds.
     pub(super) fn seed_discovery_from_static_servers(&mut self, before: &Document) {
-        if self.recorded_cluster_version < Feature::Level3Keys.level() {
+        if !self.rules().seeds_discovery {
             return;
         }
         let document = Arc::clone(self.document());

@@ -10,7 +10,7 @@ use crate::model::{NodeId, SetName};
 /// Number of recent events that the event log keeps, of any kind.
 pub const MAX_EVENTS: usize = 1000;
 
-/// Number of older events that it keeps with [`Feature::OlderEvents`]. None of them follows from a health check, so a
+/// Number of older events that it keeps too. None of them follows from a health check, so a
 /// flapping real server cannot erase the record of failovers.
 const MAX_OLDER_EVENTS: usize = 1000;
 
@@ -136,7 +136,7 @@ impl Events {
         &self.reported
     }
 
-    /// Discards the current entry's events, because members of older releases would not store them.
+    /// Discards the current entry's events.
     pub(super) fn discard_staged(&mut self) {
         self.staged.clear();
     }

@@ -72,7 +72,7 @@ impl State {
         let mut state = Self {
             applied_index: self.applied_index,
             fleet_name: self.fleet_name.clone(),
-            recorded_cluster_version: self.recorded_cluster_version,
+            cluster_version: self.cluster_version,
             discovered: self.discovered.clone(),
             routes: self.routes.reconstruct_before(before, after),
             ..Self::default()

@@ -13,7 +13,6 @@ use super::event_log::AffectedPools;
 use crate::command::{Command, LocalChange, Merge, Place};
 use crate::events::{Event, Kind};
 use crate::pki::operators::OperatorRole;
-use crate::version::Feature;
 
 const MAX_RECENT_TARGETS: usize = 4096;
 const MAX_RECENT_JOURNALS: usize = 16;
@@ -75,7 +74,7 @@ impl State {
     /// Records which real servers the current entry drains or overrides, for conflict detection in later merges.
     pub(super) fn record_drain_or_override(&mut self, command: &Command, journal: Option<u64>) {
         let Some((places, overrides)) =
-            drain_or_override_targets(command).filter(|_| self.allows(Feature::JournalMerge))
+            drain_or_override_targets(command).filter(|_| self.rules().records_recent_changes)
         else {
             return;
         };
@@ -110,9 +109,7 @@ impl State {
         base: u64,
         command: &Command,
     ) -> (Option<Command>, Vec<Event>) {
-        let Some((places, overrides)) =
-            drain_or_override_targets(command).filter(|_| self.allows(Feature::JournalMerge))
-        else {
+        let Some((places, overrides)) = drain_or_override_targets(command) else {
             return (Some(command.clone()), Vec::new());
         };
         let (author, description) = if let Command::Asked { act, .. } = command {

@@ -8,7 +8,6 @@ use crate::command::{Candidate, Enrol, Outcome, Place, Readiness, Rejection};
 use crate::events::{Event, Kind};
 use crate::model::{Member, NodeId, Role};
 use crate::pki::join_tokens::Bearer;
-use crate::version::Feature;
 
 impl State {
     /// Whether a joining real server already gets traffic, judging by pool membership and readiness.
@@ -28,11 +27,11 @@ impl State {
     }
 
     pub(super) fn admit_member(&mut self, candidate: Candidate) -> NodeId {
-        let adopted = self.recorded_cluster_version >= Feature::ItemReadiness.level()
-            && self.already_receives_traffic(&candidate);
+        let adopted =
+            self.rules().adopts_serving_machines && self.already_receives_traffic(&candidate);
         if let Some(old) = self.member_by_name(&candidate.name).cloned() {
             self.remove_member(old.id);
-            if self.allows(Feature::NodeReplacement) {
+            if self.rules().reports_replacements {
                 self.record_replacement(&old, &candidate);
             }
         }
@@ -70,7 +69,7 @@ impl State {
         let replaced = self.member_by_name(&candidate.name).map(|member| member.roles.clone());
         let bearer = Bearer { name: &candidate.name, roles: &candidate.roles, from };
         self.join_tokens.redeem(&token, bearer, replaced.as_ref(), unix_ms)?;
-        if self.allows(Feature::SharedTokens) {
+        if self.rules().records_shared_tokens {
             self.join_tokens.record_sharing(&token);
         }
         let id = self.admit_member(candidate);

@@ -36,21 +36,13 @@ impl State {
     /// Returns the cluster version: the highest feature level that log entries may use. All members support it, and so
     /// must any node that joins.
     #[must_use]
-    pub fn cluster_version(&self) -> u32 {
-        // The release of level 3 could use these two before it wrote an entry that raises the version.
-        let used = [
-            (Feature::OwnCa, !self.join_tokens.are_unused()),
-            (Feature::LeaseKeyRotation, self.lease_keys != LeaseKeys::default()),
-        ];
-        used.into_iter()
-            .filter(|(_, used)| *used)
-            .map(|(it, _)| it.level())
-            .fold(self.recorded_cluster_version, u32::max)
+    pub const fn cluster_version(&self) -> u32 {
+        self.cluster_version
     }
 
     /// Whether the cluster version covers the feature.
     #[must_use]
-    pub fn allows(&self, feature: Feature) -> bool {
+    pub const fn allows(&self, feature: Feature) -> bool {
         self.cluster_version() >= feature.level()
     }
 

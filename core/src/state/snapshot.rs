@@ -6,7 +6,6 @@ use super::event_log::AffectedPools;
 use super::override_map::PlaceMap;
 use super::{Inconsistent, MAX_FORMER_MEMBERS, Parts, PoolsBelowQuorum, RemovedAddresses, State};
 use crate::command::{FULL_WEIGHT_TENTHS, HealthChange};
-use crate::version::OLDEST;
 
 impl State {
     /// Returns the contents of a snapshot of this state.
@@ -16,7 +15,7 @@ impl State {
             applied: self.applied_index,
             fleet: self.fleet_name.clone(),
             history: self.history.clone(),
-            version: self.recorded_cluster_version,
+            version: self.cluster_version,
             members: self.members.values().cloned().collect(),
             departed: self.former_members.iter().cloned().collect(),
             next_id: self.next_node_id,
@@ -63,7 +62,7 @@ impl State {
             applied_index: parts.applied,
             fleet_name: parts.fleet,
             history: parts.history,
-            recorded_cluster_version: parts.version.max(OLDEST),
+            cluster_version: parts.version.max(super::FIRST_VERSION),
             next_node_id: parts.next_id.max(1),
             authorities: parts.authorities,
             lease_keys: parts.lease_keys,

@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use super::State;
 use crate::command::HealthChange;
 use crate::events::{Event, Kind};
-use crate::version::Feature;
 
 impl State {
     /// Returns why a real server is suspect, if it is.
@@ -72,8 +71,7 @@ impl State {
 
     /// Whether the real server is up in a pool that has a health check and allows suspects.
     pub(crate) fn can_be_suspect(&self, pool: &str, real_server: SocketAddr) -> bool {
-        self.allows(Feature::Suspects)
-            && self.health_fault(pool, real_server).is_none()
+        self.health_fault(pool, real_server).is_none()
             && self.document().pool(pool).is_some_and(|pool| pool.suspect)
             && self.is_health_checked(pool, real_server)
     }

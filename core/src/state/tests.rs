@@ -102,7 +102,7 @@ impl Fixture {
     fn new() -> Self {
         // Start at the oldest cluster version.
         let state =
-            State { recorded_cluster_version: OLDEST, ..State::init("blue", candidate("a", 1)) };
+            State { cluster_version: FIRST_VERSION, ..State::init("blue", candidate("a", 1)) };
         let mut fixture = Self { state, index: 0 };
         let admitted = fixture.apply_command(Command::Admit(candidate("b", 2)));
         assert_eq!(admitted, Outcome::Admitted { id: NodeId(2) });
@@ -195,7 +195,7 @@ fn delta_creates_same_revision_as_full_document() {
     let (mut by_document, mut by_delta) = (Fixture::new(), Fixture::new());
     for fleet in [&mut by_document, &mut by_delta] {
         fleet.apply_command(apply_document_command(before.clone(), None));
-        assert_eq!(fleet.state.cluster_version(), OLDEST);
+        assert_eq!(fleet.state.cluster_version(), FIRST_VERSION);
     }
     assert_eq!(
         by_document.apply_command(apply_document_command(after.clone(), None)),

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use super::State;
 use super::document_diff::DocumentDiff;
 use crate::model::{Document, SetName};
-use crate::version::Feature;
 
 impl State {
     /// Returns the current document as it was applied, including its groups on trial.
@@ -36,7 +35,7 @@ impl State {
     pub fn follows_holder_silently(&self) -> bool {
         let has_groups =
             |document: &Document| document.groups_in(&SetName::DEFAULT).next().is_some();
-        self.allows(Feature::TrialEvents)
+        self.rules().ignores_idle_holder
             && has_groups(self.declared_document())
             && !has_groups(self.document())
     }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use lvsmesh_proto::v1::VersionRequest;
 use lvsmesh_proto::v1::control_client::ControlClient;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -23,7 +22,7 @@ pub(crate) enum Retry {
     Never,
     /// Making the change twice is harmless.
     Idempotent,
-    /// The request has an ID, so a fleet with an idempotency cache makes the change only once.
+    /// The request has an ID, so the fleet makes the change only once.
     Deduplicated,
     /// The request only previews a change.
     DryRun,
@@ -62,9 +61,7 @@ impl Client {
                 break failure;
             }
             tokio::time::sleep(RETRY_DELAY).await;
-            if !self.has_idempotency_cache().await {
-                break failure;
-            }
+
             retries += 1;
         };
         // The cache would have answered for a committed attempt, and one that is still on its way conflicts too.
@@ -101,12 +98,6 @@ impl Client {
             errors.record(error);
         }
         Err(errors.into_failure(self))
-    }
-
-    async fn has_idempotency_cache(&self) -> bool {
-        let version =
-            self.call(VersionRequest {}, async |control, request| control.version(request).await);
-        version.await.is_ok_and(|version| version.remembers_requests)
     }
 }
 

@@ -2,15 +2,11 @@
 
 use std::path::PathBuf;
 
-use lvsmesh_core::document::feature_level::fit_sysctl_profile;
 use lvsmesh_core::document::{self};
-use lvsmesh_core::model::{Document, SysctlProfile};
 use lvsmesh_proto::v1;
 use serde::Serialize;
-use tonic::{Code, Response};
 
 use super::get::{DesiredState, fetch_revision};
-use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::manifest;
@@ -67,10 +63,7 @@ impl Diff {
         let client = options.client()?;
         let before = fetch_revision(&client, self.from.unwrap_or(0)).await?;
         let (to, after, warning) = match from_file {
-            Some((name, mut document)) => {
-                match_stored_profile(&client, &mut document, &before.document).await?;
-                (name, document, "")
-            }
+            Some((name, document)) => (name, document, ""),
             None => {
                 let DesiredState { revision, document, stale_warning } =
                     fetch_revision(&client, self.to.unwrap_or(0)).await?;
@@ -86,30 +79,6 @@ impl Diff {
         let stderr = if before.stale_warning.is_empty() { warning } else { before.stale_warning };
         Ok(Outcome { stderr: stderr.to_owned(), exit_code, stdout })
     }
-}
-
-/// Converts a file's sysctl profile as `apply` would, because below cluster version 6 an unset profile equals `kernel`.
-async fn match_stored_profile(
-    client: &Client,
-    file: &mut Document,
-    stored: &Document,
-) -> Result<(), Failure> {
-    let profiles = [file.fleet.ipvs.sysctls.profile, stored.fleet.ipvs.sysctls.profile];
-    if profiles.contains(&SysctlProfile::Unset) && profiles.contains(&SysctlProfile::Kernel) {
-        let upgrade: v1::GetUpgradeResponse = client
-            .call(v1::GetUpgradeRequest {}, async |control, request| {
-                match control.get_upgrade(request).await {
-                    // Agents before 0.2.0 lack this call.
-                    Err(status) if status.code() == Code::Unimplemented => {
-                        Ok(Response::new(v1::GetUpgradeResponse::default()))
-                    }
-                    result => result,
-                }
-            })
-            .await?;
-        fit_sysctl_profile(&mut file.fleet.ipvs.sysctls, upgrade.cluster_version);
-    }
-    Ok(())
 }
 
 /// Shows the pending kernel changes of `node`, or of all nodes if `node` is empty.

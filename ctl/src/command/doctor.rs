@@ -7,7 +7,6 @@ use futures_util::future::join_all;
 use lvsmesh_core::doctor::{Check, Finding};
 use lvsmesh_proto::v1;
 use serde::Deserialize;
-use tonic::{Code, Response};
 
 use crate::client::Client;
 use crate::completion_argument_kinds::Names;
@@ -142,37 +141,10 @@ pub(super) async fn diagnose_node(
     if !node.reachable {
         return unreachable_report(format!("its agent is unreachable from {via_node}"));
     }
-    match call_examine(client, name).await {
-        Ok(Some(report)) => report,
-        Err(failure) => unreachable_report(failure.message),
-        // Either the target or the forwarding agent may lack the RPC.
-        Ok(None)
-            if name != via_node && matches!(call_examine(client, via_node).await, Ok(None)) =>
-        {
-            let problem = format!("the agent on {via_node} is too old to forward the request");
-            let remedy = format!("upgrade {via_node}, or use another agent: --endpoint HOST");
-            single_finding(Finding::warning(Check::Outdated, problem, remedy))
-        }
-        Ok(None) => {
-            let problem =
-                format!("its version, {}, does not support `lvsctl doctor`", node.version);
-            let remedy = format!(
-                "upgrade lvs-agent on {name}; until then, see its warnings in `lvsctl status`"
-            );
-            single_finding(Finding::warning(Check::Outdated, problem, remedy))
-        }
-    }
-}
-
-/// Calls the `Examine` RPC. Returns `None` if the target or the forwarding agent does not implement it.
-async fn call_examine(client: &Client, node: &str) -> Result<Option<v1::ExamineResponse>, Failure> {
-    let request = v1::ExamineRequest { node: node.to_owned() };
-    client
-        .call(request, async |control, request| match control.examine(request).await {
-            Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-            result => result.map(|result| result.map(Some)),
-        })
-        .await
+    let request = v1::ExamineRequest { node: name.clone() };
+    let report =
+        client.call(request, async |control, request| control.examine(request).await).await;
+    report.unwrap_or_else(|failure| unreachable_report(failure.message))
 }
 
 /// JSON output of `lvs-agent doctor`.

@@ -55,8 +55,7 @@ impl Failover {
     }
 }
 
-/// Fails unless `group` belongs to a failover set. An older agent ignores the group and moves the default set. That is
-/// right for any group that passes, because a fleet with such an agent has no named sets.
+/// Fails unless `group` belongs to a failover set.
 async fn check_group(client: &Client, group: &str) -> Result<(), Failure> {
     let status = client
         .call(v1::StatusRequest::default(), async |control, request| control.status(request).await)

@@ -107,13 +107,7 @@ async fn describe_node(client: &Client, format: Format, name: &str) -> Result<Ou
 async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<Outcome, Failure> {
     let status = fetch_status(client).await?;
     let node = find_node(&status, name)?;
-    let outage = node.stop_outage.clone().ok_or_else(|| {
-        Failure::new(
-            Exit::Failed,
-            format!("the agent on {} is too old for this command", status.answered_by),
-        )
-        .with_hint("use an upgraded agent: --endpoint HOST")
-    })?;
+    let outage = node.stop_outage.clone().unwrap_or_default();
     let unheld_vip = status.vips.iter().find(|vip| vip.lacks_holder());
     let reason = unheld_vip.map_or(outage, |vip| match vip.routed {
         Some(_) => render::routed_vips::unserved_message(vip),
@@ -205,10 +199,6 @@ async fn remove_node(
     let text = format_output(format, &json, || {
         let pools_note = match response.pools.as_slice() {
             [] => String::new(),
-            pools if response.keeps_traffic => format!(
-                "still listed in pool {}, where it gets traffic until you remove it from the document, because the cluster version is below 3\n",
-                pools.join(", ")
-            ),
             pools => {
                 format!("still listed in pool {}, where it gets no traffic\n", pools.join(", "))
             }

@@ -6,7 +6,6 @@ use lvsmesh_proto::v1;
 
 use super::get::call_history_fresh;
 use super::submit_revision::local_author;
-use crate::client::RequiredLevel;
 use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
@@ -42,23 +41,17 @@ impl Plan {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let Self { file, expected_revision, try_change } = self;
         let document = manifest::read(&file)?;
-        let (required_level, document) =
-            (RequiredLevel::for_document(&document), Some(v1::Document::from(&document)));
+        let document = Some(v1::Document::from(&document));
         let request = v1::PlanRequest { document, expected_revision, ..Default::default() };
         let try_request = try_change.then(|| request.clone());
         let client = options.client()?;
-        // This finds an agent that reaches the leader. It also exposes the stale plan of an agent before 0.9.0.
+        // This finds an agent that reaches the leader.
         let history = call_history_fresh(&client, 1).await?;
         let call_plan = async |request| {
-            let call = client.call(request, async |control, request| {
-                required_level.check_agent_support(control).await?;
-                control.plan(request).await
-            });
-            call.await
+            client.call(request, async |control, request| control.plan(request).await).await
         };
         let mut response = call_plan(request).await?;
-        let newest_revision = history.revisions.first().map_or(0, |it| it.revision);
-        response.stale |= history.stale || response.revision < newest_revision;
+        response.stale |= history.stale;
         let mut warnings = Vec::new();
         if let Some(request) = try_request {
             let request = v1::PlanRequest {
@@ -86,7 +79,7 @@ impl Plan {
 
 /// Replaces the effects on clients with those of the plan that was `tried`. Returns the warnings.
 fn add_try_results(response: &mut v1::PlanResponse, tried: v1::PlanResponse) -> Vec<String> {
-    let Some(report) = tried.tried else { return vec![plan::NOT_TRIED_WARNING.to_owned()] };
+    let Some(report) = tried.tried else { return Vec::new() };
     response.outages = tried.outages;
     response.gaps = tried.gaps;
     response.unpredictable = tried.unpredictable;

@@ -111,10 +111,7 @@ pub(super) async fn simulate_live_fleet(
     let request = v1::PlanRequest { simulate: Some(failures), ..Default::default() };
     let response =
         client.call(request, async |control, request| control.plan(request).await).await?;
-    response.simulation.ok_or_else(|| {
-        Failure::new(Exit::Failed, "the agent is too old to simulate the live fleet")
-            .with_hint("use an upgraded agent with --endpoint HOST, or pass a document with -f")
-    })
+    Ok(response.simulation.unwrap_or_default())
 }
 
 async fn simulate_document(

@@ -10,7 +10,7 @@ use lvsmesh_proto::v1;
 use super::get::call_get_fresh;
 use super::prompt;
 use super::submit_revision::{self, RunMode};
-use crate::client::{Client, RequiredLevel, Retry};
+use crate::client::{Client, Retry};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output};
@@ -186,8 +186,7 @@ async fn restore_snapshot(
         dry_run: true,
         request_id: submit_revision::new_request_id(),
     };
-    let required_level = RequiredLevel::for_document(backup.state.declared_document());
-    let preview = call_apply(client, &required_level, request.clone()).await?;
+    let preview = call_apply(client, request.clone()).await?;
     if preview.unchanged || args.dry_run {
         let pending = !preview.unchanged;
         let text = format_output(
@@ -211,8 +210,7 @@ async fn restore_snapshot(
     if !args.yes && !prompt::confirm(&usage_error, &question)? {
         return Err(Failure::new(Exit::Failed, "nothing was restored"));
     }
-    let response =
-        call_apply(client, &required_level, v1::ApplyRequest { dry_run: false, ..request }).await?;
+    let response = call_apply(client, v1::ApplyRequest { dry_run: false, ..request }).await?;
     let text =
         format_output(format, &submit_revision::result_json(&response, RunMode::Commit), || {
             submit_revision::render_result(&response, RunMode::Commit, &[])
@@ -222,15 +220,11 @@ async fn restore_snapshot(
 
 async fn call_apply(
     client: &Client,
-    required_level: &RequiredLevel,
     request: v1::ApplyRequest,
 ) -> Result<v1::ApplyResponse, Failure> {
     let retry = Retry::for_request_id(&request.request_id).unless_dry_run(request.dry_run);
     client
-        .call_mutating(retry, request, async |control, request| {
-            required_level.check_agent_support(control).await?;
-            control.apply(request).await
-        })
+        .call_mutating(retry, request, async |control, request| control.apply(request).await)
         .await
 }
 

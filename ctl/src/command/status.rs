@@ -41,7 +41,7 @@ async fn show_status(client: &Client, format: Format) -> Result<Outcome, Failure
     let status =
         client.call(request, async |control, request| control.status(request).await).await?;
     let text = format_status(format, &status)?;
-    let shows_causes = format.is_table() && status.summary.is_some();
+    let shows_causes = format.is_table();
     let (exit_code, mut stderr) = exit_code_and_reasons(&status, shows_causes);
     // The reasons are for scripts and logs. On a terminal they would repeat the causes.
     if shows_causes && std::io::stdout().is_terminal() && std::io::stderr().is_terminal() {
@@ -72,7 +72,7 @@ pub(super) async fn fetch_status(client: &Client) -> Result<v1::StatusResponse, 
 
 fn format_status(format: Format, status: &v1::StatusResponse) -> Result<String, Failure> {
     let table = || render::status::render_status(status, format.is_wide());
-    format_output(format, &render::status::with_missing_fields_filled(status), table)
+    format_output(format, status, table)
 }
 
 /// Builds an error that explains why the responding node sees no leader with a quorum.

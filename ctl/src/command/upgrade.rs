@@ -1,7 +1,6 @@
 //! `lvsctl upgrade`.
 
 use lvsmesh_proto::v1;
-use tonic::{Code, Status};
 
 use super::prompt;
 use super::status::fetch_status;
@@ -68,18 +67,6 @@ impl Upgrade {
 
 async fn fetch_upgrade_status(client: &Client) -> Result<v1::GetUpgradeResponse, Failure> {
     client
-        .call(v1::GetUpgradeRequest {}, async |control, request| {
-            match control.get_upgrade(request).await {
-                // Map the error to `Unavailable`, so that the next endpoint is tried.
-                Err(status) if status.code() == Code::Unimplemented => {
-                    let agent = control.version(v1::VersionRequest {}).await?.into_inner();
-                    Err(Status::unavailable(format!(
-                        "node `{}` still runs version {}, which has no `upgrade` commands: upgrade it, or use an upgraded node with --endpoint",
-                        agent.node, agent.version
-                    )))
-                }
-                result => result,
-            }
-        })
+        .call(v1::GetUpgradeRequest {}, async |control, request| control.get_upgrade(request).await)
         .await
 }

@@ -21,8 +21,7 @@ pub(super) fn render_table(nodes: &[NodeStatus]) -> String {
 fn director_rows(node: &NodeStatus) -> Vec<[String; 5]> {
     let describe = |item: &TrackedItem| format!("{} {}: {}", item.kind, item.name, item.result);
     let mut items = node.tracked.iter().map(describe);
-    // An older agent reports neither its start time nor its tracked items.
-    let no_items = if node.reachable && node.started_unix_ms != 0 { "-" } else { "unknown" };
+    let no_items = if node.reachable { "-" } else { "unknown" };
     let converging = if node.reachable && !node.converged { ", converging" } else { "" };
     let mut rows = vec![[
         node.name.clone(),

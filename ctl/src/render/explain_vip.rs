@@ -80,7 +80,7 @@ impl<'a> VipExplanation<'a> {
         let is_on_group =
             |name: &str| document.services.iter().any(|it| it.name == name && it.vip == vip.name);
         let services = status.services.iter().filter(|it| is_on_group(&it.name)).map(|it| {
-            let verdict = ServiceHealth::for_service(it, &status.vips).severity.name();
+            let verdict = ServiceHealth::for_service(it).severity.name();
             ServiceVerdict { name: &it.name, verdict }
         });
         Self {

@@ -38,18 +38,13 @@ pub(crate) fn render(status: &StatusResponse, node: &NodeStatus) -> String {
         .map(|(label, value)| format!("{label:<13}{}\n", escape_to_one_line(&value)))
         .collect();
     properties.extend(node.stall.iter().map(|stall| stall_note(&node.name, stall)));
-    let warnings = if status.summary.is_some() {
-        let this_command = format!("lvsctl node describe {}", node.name);
-        let mut own: Vec<Cause> = causes_of(status, node).into_iter().cloned().collect();
-        for cause in own.iter_mut().filter(|cause| cause.command == this_command) {
-            cause.command.clear();
-        }
-        causes::cause_list(&own)
-    } else {
-        // An older agent sends no causes.
-        let to_cause = |line: &String| Cause { what: line.clone(), ..Cause::default() };
-        causes::cause_list(&node.warnings.iter().map(to_cause).collect::<Vec<_>>())
-    };
+
+    let this_command = format!("lvsctl node describe {}", node.name);
+    let mut own: Vec<Cause> = causes_of(status, node).into_iter().cloned().collect();
+    for cause in own.iter_mut().filter(|cause| cause.command == this_command) {
+        cause.command.clear();
+    }
+    let warnings = causes::cause_list(&own);
     let blocks =
         [properties, tracked_table(&node.tracked), real_server_table(status, node), warnings];
     blocks.into_iter().filter(|block| !block.is_empty()).collect::<Vec<_>>().join("\n")

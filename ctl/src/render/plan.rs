@@ -12,9 +12,6 @@ use super::colour::{Painter, Tone};
 /// Maximum number of operations listed for one node.
 const MAX_SHOWN_OPERATIONS: usize = 30;
 
-pub(crate) const NOT_TRIED_WARNING: &str =
-    "nothing was tried: that needs version 0.9.0 on the agent that lvsctl calls, and on the leader";
-
 /// Renders the plan. `apply_command` is the command line that applies it.
 pub(crate) fn render_plan(
     response: &PlanResponse,
@@ -50,10 +47,7 @@ pub(crate) fn render_plan(
         };
         text += &format!("  {}\n", painter.paint(tone, &format!("{sign} {change}")));
     }
-    let is_harmless = response.covers_all_keys
-        && outages.is_empty()
-        && gaps.is_empty()
-        && unpredictable.is_empty();
+    let is_harmless = outages.is_empty() && gaps.is_empty() && unpredictable.is_empty();
     text.extend(response.tried.as_ref().map(|report| format!("\n{}", render_try_results(report))));
     text += &format!("\n{}", render_client_effects(response, painter));
     let idle_text =
@@ -76,10 +70,7 @@ fn render_try_results(report: &TryReport) -> String {
 
 /// Renders what clients will notice, apart from the outages, with which a plan starts.
 fn render_client_effects(response: &PlanResponse, painter: Painter) -> String {
-    let PlanResponse { outages, gaps, unpredictable, covers_all_keys, .. } = response;
-    if !covers_all_keys {
-        return "This agent is too old to predict what happens to the addresses.\n".to_owned();
-    }
+    let PlanResponse { outages, gaps, unpredictable, .. } = response;
     let line = |label: &str, effect: &String| {
         format!("  {}\n", painter.paint(Tone::Changed, &format!("{label}: {effect}")))
     };
@@ -309,12 +300,6 @@ mod tests {
         To apply exactly this plan:
           lvsctl apply
         ");
-
-        let from_old_agent = render(&PlanResponse { covers_all_keys: false, ..harmless });
-        assert!(
-            from_old_agent.contains("too old") && !from_old_agent.contains("dropped"),
-            "{from_old_agent}"
-        );
     }
 
     #[test]

@@ -16,10 +16,7 @@ use super::Align::{Left, Right};
 use super::pools::pool_table;
 use super::service_health::ServiceHealth;
 use super::vip_holder::{self, format_group_table, format_pending_failback};
-use super::{
-    causes, directors, format_columns, node, or_dash, pending_change, routed_vips, service_health,
-    time,
-};
+use super::{causes, directors, format_columns, node, or_dash, pending_change, routed_vips, time};
 
 /// Renders the status, with the summary first. `wide` adds the drains, every warning, and details that are normally
 /// omitted.
@@ -37,11 +34,7 @@ pub(crate) fn render_status(status: &StatusResponse, wide: bool) -> String {
         if wide { drain_table(&status.drains) } else { String::new() },
         override_table(&status.overrides),
         node_tables(&status.nodes, wide) + &stall_notes(&status.nodes, wide),
-        match summary {
-            None => warning_list(status, "WARNINGS"),
-            Some(_) if wide => warning_list(status, "ALL WARNINGS"),
-            Some(_) => String::new(),
-        },
+        if wide { warning_list(status, "ALL WARNINGS") } else { String::new() },
     ];
     let blocks: Vec<String> = blocks.into_iter().filter(|block| !block.is_empty()).collect();
     blocks.join("\n")
@@ -132,7 +125,7 @@ fn service_table(services: &[ServiceStatus], vips: &[VipStatus], wide: bool) -> 
             format!("{name}  {}{suffix}", listens.join(", ")),
             format!("{ready}/{total} ready"),
             scheduler.clone(),
-            ServiceHealth::for_service(service, vips).to_string(),
+            ServiceHealth::for_service(service).to_string(),
         ]);
         rows.extend(real_servers.iter().map(real_server_row));
         rows.extend(sorry.iter().flat_map(|sorry| sorry_pool_rows(sorry, wide)));
@@ -288,7 +281,7 @@ pub(crate) fn degraded_reasons(status: &StatusResponse) -> Vec<String> {
     // Without a holder, the VIP group's line already covers all services.
     let any_held = status.vips.iter().any(|vip| !vip.holder.is_empty());
     for service in status.services.iter().filter(|_| any_held) {
-        let verdict = ServiceHealth::for_service(service, &status.vips);
+        let verdict = ServiceHealth::for_service(service);
         lines.extend(
             verdict.may_be_down().then(|| format!("service {} is {verdict}", service.name)),
         );
@@ -300,20 +293,6 @@ pub(crate) fn degraded_reasons(status: &StatusResponse) -> Vec<String> {
         lines.extend(node.faults.iter().map(|fault| format!("{}: {fault}", node.name)));
     }
     lines
-}
-
-/// Returns the status with the fields that older agents omit filled in.
-pub(crate) fn with_missing_fields_filled(status: &StatusResponse) -> StatusResponse {
-    let mut json = status.clone();
-    for service in &mut json.services {
-        service.verdict =
-            ServiceHealth::for_service(service, &status.vips).severity.name().to_owned();
-        let sorry = service.sorry.iter_mut().flat_map(|sorry| &mut sorry.real_servers);
-        for real_server in service.real_servers.iter_mut().chain(sorry) {
-            real_server.intended = Some(service_health::is_in_intended_state(real_server));
-        }
-    }
-    json
 }
 
 #[cfg(test)]

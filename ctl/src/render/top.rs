@@ -10,7 +10,7 @@ use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::{Event, Traffic, WatchTrafficResponse};
 use serde::Serialize;
 
-use super::{status, time};
+use super::time;
 use lvsmesh_proto::json::Timed;
 use rows::{Column, Row};
 
@@ -143,17 +143,11 @@ fn header_lines(sample: &WatchTrafficResponse, max_concerns: usize) -> Vec<Style
     };
     let (outages, troubles) = (count_concerns(Severity::Outage), count_concerns(Severity::Trouble));
     let (state, style): (String, fn(String) -> StyledLine) =
-        match status.summary.as_ref().map(|it| it.state.as_str()) {
-            Some("serving") => ("serving".into(), StyledLine::plain),
-            Some("empty") => ("no services yet".into(), StyledLine::plain),
-            Some(state @ "degraded") => (state.to_uppercase(), StyledLine::warning),
-            Some(state) => (state.to_uppercase(), StyledLine::error),
-            // An older agent sends no summary.
-            None if outages > 0 => ("NOT ALL SERVICES ARE UP".into(), StyledLine::error),
-            None if status.vips.is_empty() && status.services.is_empty() => {
-                ("no services yet".into(), StyledLine::plain)
-            }
-            None => ("serving".into(), StyledLine::plain),
+        match status.summary.as_ref().map_or("", |it| it.state.as_str()) {
+            "serving" => ("serving".into(), StyledLine::plain),
+            "empty" => ("no services yet".into(), StyledLine::plain),
+            state @ "degraded" => (state.to_uppercase(), StyledLine::warning),
+            state => (state.to_uppercase(), StyledLine::error),
         };
     let warning_count = match outages + troubles {
         0 => "nothing to do".to_owned(),
@@ -255,7 +249,7 @@ pub(crate) struct Json<'a> {
 pub(crate) fn json(sample: &WatchTrafficResponse) -> Json<'_> {
     Json {
         unix_ms: sample.unix_ms,
-        status: sample.status.as_ref().map(status::with_missing_fields_filled),
+        status: sample.status.clone(),
         services: &sample.services,
         directors: &sample.directors,
         events: sample.events.iter().map(Event::timed).collect(),

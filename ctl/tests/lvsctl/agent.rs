@@ -471,8 +471,7 @@ impl Control for MockAgent {
         &self,
         request: Request<v1::SaveSnapshotRequest>,
     ) -> Result<Response<Self::SaveSnapshotStream>, Status> {
-        let mut file = lvsmesh_proto::backup::encode_for(
-            lvsmesh_core::version::LEVEL,
+        let mut file = lvsmesh_proto::backup::encode(
             lvsmesh_proto::internal::v1::SnapshotHeader {
                 taken_by: "lvs-1".into(),
                 ..Default::default()

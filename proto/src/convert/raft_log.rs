@@ -8,20 +8,17 @@ mod entry;
 mod error;
 mod events;
 mod key_rotation;
-mod legacy_snapshot;
 mod operators;
 mod overrides;
 mod recent_changes;
 mod route_reports;
-mod snapshot;
+pub(super) mod snapshot;
 mod state_hash;
 mod tokens;
 
 pub use entry::{Entry, decode_entry, encode_entry, encode_entry_at};
 pub use error::DecodeError;
-pub(crate) use legacy_snapshot::encode_legacy_snapshot;
-pub(crate) use snapshot::encode_snapshot_for_level;
-pub use snapshot::{decode_snapshot, encode_snapshot, uses_delta_history};
+pub use snapshot::{decode_snapshot, encode_snapshot};
 pub use state_hash::hash_state;
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use lvsmesh_tests::fleet::Options;
 use lvsmesh_tests::pages::WebServer;
 use lvsmesh_tests::{Fleet, Lab};
 
-use crate::releases::upgrade::release_dir;
+use crate::releases::upgrade::previous_release;
 
 const RS_2: (&str, Ipv4Addr) = ("rs-2", Ipv4Addr::new(192, 168, 3, 4));
 /// A machine outside the fleet.
@@ -103,7 +103,7 @@ fn edits_are_judged_alike_while_a_node_and_a_proxy_are_down() {
 
 #[test]
 fn job_undoes_its_change_on_the_previous_release() {
-    let release_directory = Some(release_dir("previous"));
+    let release_directory = Some(previous_release());
     let (fleet, _servers) = start(Options { release_directory, ..Options::default() });
     #[rustfmt::skip]
     let edits: &[Edit<'_>] = &[

@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 
 use super::scene::{DB, DIRECTORS, GROUPS, MAIL, PROBE_INTERVAL, Scene, WEB, build_lab, document};
 use super::{A, B, C};
-use crate::releases::upgrade::release_dir;
+use crate::releases::upgrade::previous_release;
 
 /// Under this profile, a failover that is not planned takes at least 2 s.
 const PROFILE: &str = "wan";
@@ -17,7 +17,7 @@ const FLEET_KEYS: &str = "no_quorum: auto";
 fn rolling_upgrade_adding_sets_and_rolling_them_back_cost_only_planned_failovers() {
     let max_loss = usize::try_from(MAX_PLANNED_GAP.as_millis() / PROBE_INTERVAL.as_millis())
         .expect("it is small");
-    let previous = Some(release_dir("previous"));
+    let previous = Some(previous_release());
     let mut scene = Scene::start_with(build_lab(), PROFILE, previous, &document(FLEET_KEYS, &[]));
     scene.fleet.ctl_via(A).fail_over(&["--to", A]);
     scene.wait_until_settled([A; 3]);

@@ -3,14 +3,12 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use lvsmesh_tests::ctl::{CtlOutput, Lvsctl};
+use lvsmesh_tests::ctl::CtlOutput;
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options};
 use lvsmesh_tests::peers::Keepalived;
 use lvsmesh_tests::probe::{Echo, Prober, probe_once};
 use lvsmesh_tests::{Lab, eventually, timing};
-
-use crate::releases::upgrade::release_dir;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const DIRECTORS: [&str; 2] = [LVS_1.0, LVS_2.0];
@@ -224,26 +222,6 @@ fn refused_take_leaves_the_group_on_trial() {
     assert_fails_with(&pair.run("vip take anycast"), "vip set anycast trial=false");
     pair.assert_on_trial(2);
     let _healthy = pair.run("status").expect_success();
-}
-
-#[test]
-fn older_client_ends_no_trial_but_still_hands_the_vip_back() {
-    // Without preemption, only a hand-back returns the VIP.
-    let mut pair = Pair::on_trial("nopreempt");
-    let old = Lvsctl { release_directory: Some(release_dir("level8")), ..pair.fleet.ctl.clone() };
-    let visible = old.run(&["get"]).expect_success();
-    let _applied =
-        old.apply(&visible.replace("priority: 150", "priority: 151"), &[]).expect_success();
-    assert_fails_with(
-        &old.apply(&visible.replace("name: web", "name: shop"), &["--yes"]),
-        "too old",
-    );
-    assert_fails_with(&old.run(&["vip", "take", "web"]), "too old");
-    pair.assert_on_trial(2);
-
-    pair.take();
-    let _yielded = old.run(&["vip", "yield", "web", "--priority", "150"]).expect_success();
-    pair.wait_until_answered_by(Some(LVS_1.0));
 }
 
 #[test]

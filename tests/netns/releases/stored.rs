@@ -2,17 +2,27 @@
 //!
 //! `tests/upgrade/stored/COMMIT/` has the data directory of that release's agent, stopped cleanly after it applied the
 //! documents in `deploy/examples/`. It also has the output of that release's lvsctl, and a snapshot.
-//! `tests/upgrade/record` creates these files.
+//! `tests/upgrade/record` creates these files. `fleet-N/` has three nodes with the built-in CA at cluster version N,
+//! from `tests/upgrade/record-fleet`.
 
+use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use lvsmesh_tests::agent::{Agent, Settings};
+use lvsmesh_agent::raft::storage::{LogStore as _, RedbStore};
+use lvsmesh_core::version::OLDEST;
+use lvsmesh_proto::backup;
+use lvsmesh_proto::convert::decode_snapshot;
+use lvsmesh_tests::agent::{Agent, Settings, stored_directory};
 use lvsmesh_tests::ctl::Lvsctl;
-use lvsmesh_tests::document::{CLIENT, LVS_1};
+use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1};
+use lvsmesh_tests::fleet::reference_lab;
+use lvsmesh_tests::process::binary_path;
 use lvsmesh_tests::{Lab, eventually, timing};
+use nix::sys::signal::Signal;
 use serde_json::Value;
+
+use super::upgrade::{assert_replicas_agree, run_json};
 
 /// Whether `current` starts with the events of `recorded`, field by field. `text`, and `reason` for a few event kinds,
 /// only have to be present, because their wording differs between releases.
@@ -23,13 +33,7 @@ pub(crate) fn events_are_kept(recorded: &[Value], current: &[Value]) -> bool {
             .any(|kind| recorded["kind"] == *kind);
         recorded.as_object().expect("an event is an object").iter().all(|(field, value)| {
             let is_generated = field == "text" || (field == "reason" && has_generated_reason);
-            // After a downgrade, these two appear only as part of `reason`.
-            let newer = ["author", "message"].contains(&field.as_str()) && current[field].is_null();
-            if is_generated {
-                current[field].is_string()
-            } else {
-                newer || current[field] == *value
-            }
+            if is_generated { current[field].is_string() } else { current[field] == *value }
         })
     };
     recorded.len() <= current.len() && recorded.iter().zip(current).all(is_kept)
@@ -37,102 +41,211 @@ pub(crate) fn events_are_kept(recorded: &[Value], current: &[Value]) -> bool {
 
 #[test]
 fn data_and_snapshot_of_cc3fc36_load_without_loss() {
-    assert_loads_without_loss("cc3fc36", 2);
+    assert_loads_without_loss("cc3fc36");
 }
 
 #[test]
 fn data_and_snapshot_of_501dff6_load_without_loss() {
-    assert_loads_without_loss("501dff6", 3);
+    assert_loads_without_loss("501dff6");
 }
 
 #[test]
 fn data_and_snapshot_of_eed41bc_load_without_loss() {
-    assert_loads_without_loss("eed41bc", 4);
+    assert_loads_without_loss("eed41bc");
 }
 
 #[test]
 fn data_and_snapshot_of_a2eefaa_load_without_loss() {
-    assert_loads_without_loss("a2eefaa", 5);
+    assert_loads_without_loss("a2eefaa");
 }
 
 #[test]
 fn data_and_snapshot_of_27f876d_load_without_loss() {
-    assert_loads_without_loss("27f876d", 6);
+    assert_loads_without_loss("27f876d");
 }
 
 #[test]
 fn data_and_snapshot_of_dd03ea2_load_without_loss() {
-    assert_loads_without_loss("dd03ea2", 7);
+    assert_loads_without_loss("dd03ea2");
 }
 
 #[test]
 fn data_and_snapshot_of_a1f3327_load_without_loss() {
-    assert_loads_without_loss("a1f3327", 8);
+    assert_loads_without_loss("a1f3327");
 }
 
 #[test]
 fn data_and_snapshot_of_42f0655_load_without_loss() {
-    assert_loads_without_loss("42f0655", 8);
+    assert_loads_without_loss("42f0655");
+}
+
+#[test]
+fn data_and_snapshot_of_031156e_load_without_loss() {
+    assert_loads_without_loss("031156e");
 }
 
 #[test]
 fn data_and_snapshot_of_the_previous_release_load_without_loss() {
-    assert_loads_without_loss(&include_str!("../../upgrade/previous")[..7], 9);
+    assert_loads_without_loss(&include_str!("../../upgrade/previous")[..7]);
+}
+
+#[test]
+fn stopped_fleet_with_tls_starts_without_loss() {
+    assert_fleet_starts_without_loss("fleet-10");
+}
+
+#[test]
+fn stopped_fleet_with_tls_that_is_not_finalized_starts_without_loss() {
+    assert_fleet_starts_without_loss("fleet-9");
+}
+
+/// Kills the agent at each sync of its Raft log in turn, until one run has finished the migration.
+#[test]
+fn crash_at_any_write_of_the_migration_loses_nothing() {
+    let release = "501dff6";
+    for sync in 1.. {
+        let lab = Lab::new(&[LVS_1, CLIENT]);
+        let mut agent = create_agent(&lab, LVS_1.0, &["director"]);
+        agent.copy_stored_data(release);
+        let wrapper = agent.directory().join("lvs-agent");
+        let script = format!(
+            "#!/bin/sh\nexec strace -f -o /dev/null -P {} -e trace=fdatasync -e inject=fdatasync:signal=KILL:when={sync} \
+             timeout 10 {} \"$@\"\n",
+            agent.data_directory().join("raft.redb").display(),
+            binary_path("lvs-agent").display()
+        );
+        std::fs::write(&wrapper, script).unwrap();
+        std::fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).unwrap();
+        agent.set_release(wrapper.parent());
+        let has_crashed = agent.run_subcommand(&["run"]).status.code() != Some(TIMED_OUT);
+        let is_migrated = stored_snapshot_version(&agent) == OLDEST;
+
+        agent.set_release(None);
+        agent.start();
+        assert_prints_what_was_recorded(&insecure_ctl(&lab), release);
+        agent.stop_with(Signal::SIGTERM);
+        assert_eq!(stored_snapshot_version(&agent), OLDEST, "after a crash at sync {sync}");
+        if is_migrated || !has_crashed {
+            assert!(is_migrated && sync > 3, "the migration took {sync} syncs");
+            break;
+        }
+    }
+}
+
+/// The exit code of `timeout` if the command was still running.
+const TIMED_OUT: i32 = 124;
+
+/// Reads a copy, because opening the log would repair it after a crash.
+fn stored_snapshot_version(agent: &Agent) -> u32 {
+    let copy = agent.directory().join("copy.redb");
+    std::fs::copy(agent.data_directory().join("raft.redb"), &copy).expect("there is room");
+    let store = RedbStore::open(&copy).expect("the log is whole");
+    let snapshot = store.stored_snapshot().expect("the log is whole").expect("it has a snapshot");
+    decode_snapshot(&snapshot.data).expect("the snapshot is whole").cluster_version()
 }
 
 fn parse(text: &str) -> Value {
     serde_json::from_str(text).expect("it is JSON")
 }
 
-fn assert_loads_without_loss(release: &str, cluster_version: u32) {
-    let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("upgrade/stored").join(release);
-    let stored_path = |file: &str| directory.join(file);
-    let text = |file: &str| std::fs::read_to_string(stored_path(file)).expect("it is in the tree");
-    let lab = Lab::new(&[LVS_1, CLIENT]);
-    let node = lab.node(LVS_1.0);
+fn read_recorded(name: &str, file: &str) -> String {
+    std::fs::read_to_string(stored_directory(name).join(file)).expect("it is in the tree")
+}
+
+fn create_agent(lab: &Lab, name: &str, roles: &[&'static str]) -> Agent {
     let settings = Settings {
-        roles: vec!["director"],
+        roles: roles.to_vec(),
         tls: None,
         timing_profile: timing::profile().to_owned(),
         realtime: false,
         egress_filter: false,
         otlp_endpoint: None,
     };
-    let mut agent = Agent::new(&lab, node, &settings);
-    std::fs::create_dir_all(agent.data_directory()).expect("the lab's directory is writable");
-    for file in ["identity.toml", "owned.json", "raft.redb"] {
-        let copy = agent.data_directory().join(file);
-        std::fs::copy(stored_path(file), &copy).expect("the lab's directory is writable");
-        // Restore the agent's file mode, which a checkout does not preserve.
-        std::fs::set_permissions(&copy, std::fs::Permissions::from_mode(0o600))
-            .expect("the lab's directory is writable");
-    }
-    agent.start();
-    let ctl = Lvsctl {
+    Agent::new(lab, lab.node(name), &settings)
+}
+
+fn insecure_ctl(lab: &Lab) -> Lvsctl {
+    Lvsctl {
         namespace: lab.node(CLIENT.0).namespace.clone(),
         endpoints: vec![format!("{}:7400", LVS_1.1)],
         identity: None,
         directory: lab.directory(CLIENT.0),
         otlp_endpoint: None,
         release_directory: None,
-    };
+    }
+}
+
+/// Waits until the fleet has raised its cluster version, and compares its state with the recording `name`.
+fn assert_prints_what_was_recorded(ctl: &Lvsctl, name: &str) {
+    eventually("the cluster version is raised", Duration::from_secs(30), || {
+        let status = ctl.run(&["upgrade", "status", "-o", "json"]);
+        (status.code == 0 && parse(&status.out)["cluster_version"] == OLDEST).then_some(())
+    });
     // The comments in the output include the revision, the drains and the overrides.
     eventually("the agent has its state", Duration::from_secs(20), || {
-        (ctl.run(&["get", "-o", "yaml"]).out == text("document.yaml")).then_some(())
+        (ctl.run(&["get", "-o", "yaml"]).out == read_recorded(name, "document.yaml")).then_some(())
     });
-    let json =
-        |command: &[&str]| parse(&ctl.run(&[command, &["-o", "json"]].concat()).expect_success());
-    assert_eq!(json(&["history", "-n", "200"]), parse(&text("history.json")));
-    if stored_path("events.json").exists() {
+    assert_eq!(
+        run_json(ctl, &["history", "-n", "200"]),
+        parse(&read_recorded(name, "history.json"))
+    );
+    if stored_directory(name).join("events.json").exists() {
         let list = |events: Value| events.as_array().cloned().expect("a list of events");
-        let (recorded, current) =
-            (list(parse(&text("events.json"))), list(json(&["events", "-n", "1000"])));
+        let recorded = list(parse(&read_recorded(name, "events.json")));
+        let current = list(run_json(ctl, &["events", "-n", "1000"]));
         assert!(!recorded.is_empty() && events_are_kept(&recorded, &current), "{current:#?}");
     }
-    assert_eq!(json(&["upgrade", "status"])["cluster_version"], cluster_version);
+}
+
+fn assert_loads_without_loss(release: &str) {
+    let lab = Lab::new(&[LVS_1, CLIENT]);
+    let mut agent = create_agent(&lab, LVS_1.0, &["director"]);
+    agent.copy_stored_data(release);
+    agent.start();
+    let ctl = insecure_ctl(&lab);
+    assert_prints_what_was_recorded(&ctl, release);
 
     // The release's document and snapshot are accepted, and equal the current state.
-    let applied = parse(&ctl.apply(&text("document.yaml"), &["-o", "json"]).expect_success());
-    let restored = json(&["snapshot", "restore", &stored_path("snapshot").to_string_lossy()]);
+    let document = read_recorded(release, "document.yaml");
+    let applied = parse(&ctl.apply(&document, &["-o", "json"]).expect_success());
+    let snapshot = stored_directory(release).join("snapshot");
+    let restored = run_json(&ctl, &["snapshot", "restore", &snapshot.to_string_lossy()]);
     assert_eq!([&applied["unchanged"], &restored["unchanged"]], [true, true]);
+
+    // The next start reads the migrated directory.
+    agent.stop_with(Signal::SIGTERM);
+    assert_eq!(stored_snapshot_version(&agent), OLDEST);
+    agent.start();
+    assert_prints_what_was_recorded(&ctl, release);
+}
+
+/// The nodes' certificates have expired, so this also covers their renewal with the stored keys.
+fn assert_fleet_starts_without_loss(name: &str) {
+    let lab = reference_lab();
+    let nodes: [(_, &[_]); 3] = [
+        (LVS_1.0, &["director"]),
+        (LVS_2.0, &["director", "realserver"]),
+        (RS_1.0, &["realserver"]),
+    ];
+    let agents = nodes.map(|(node, roles)| {
+        let mut agent = create_agent(&lab, node, roles).with_own_ca();
+        agent.copy_stored_data(&format!("{name}/{node}"));
+        agent.start();
+        agent
+    });
+    let ctl_on =
+        |agent: &Agent| Lvsctl { endpoints: vec![agent.socket_endpoint()], ..insecure_ctl(&lab) };
+    eventually("the fleet is healthy", Duration::from_secs(60), || {
+        (ctl_on(&agents[0]).run(&["status"]).code == 0).then_some(())
+    });
+    for agent in &agents {
+        assert_prints_what_was_recorded(&ctl_on(agent), name);
+    }
+    let directors = [&agents[0], &agents[1]].map(ctl_on);
+    let file = lab.directory(CLIENT.0).join("snapshot");
+    let _saved = directors[0].run(&["snapshot", "save", &file.to_string_lossy()]).expect_success();
+    let state = backup::decode(&std::fs::read(file).unwrap()).unwrap().state;
+    let operators = Vec::from_iter(state.operators().all().map(|it| it.name.as_str()));
+    assert_eq!(operators, [&parse(&read_recorded(name, "operators.json"))[0]["name"]]);
+    assert_replicas_agree(&directors);
 }

@@ -1,4 +1,4 @@
-//! Compatibility with fleets and clients of released versions. `tests/upgrade/build` builds the releases.
+//! Compatibility with fleets and clients of the previous release, which `tests/upgrade/build` builds.
 
 mod clients;
 mod rolling;
@@ -7,14 +7,20 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use lvsmesh_core::state::State;
+use lvsmesh_proto::backup;
+use lvsmesh_proto::convert::hash_state;
 use lvsmesh_tests::capture::Capture;
-use lvsmesh_tests::ctl::{CtlOutput, Lvsctl};
+use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::Options;
 use lvsmesh_tests::probe::{ArpProber, Echo, Prober};
 use lvsmesh_tests::{Fleet, Lab, eventually, timing};
 use nix::sys::signal::Signal;
 use serde_json::Value;
+
+/// The name of the fleets in `tests/upgrade/stored`.
+const FLEET: &str = "reference";
 
 /// Nodes in upgrade order: real servers first, the initial holder last.
 const NODES: [&str; 3] = [RS_1.0, LVS_2.0, LVS_1.0];
@@ -27,10 +33,10 @@ const ARP_CLIENT: (&str, Ipv4Addr) = ("asker", Ipv4Addr::new(192, 168, 3, 11));
 /// profile, a failover that waits for the lease to expire loses about 2,000.
 const MAX_PLANNED_FAILOVER_LOSS: u64 = 1000;
 
-/// Returns the directory with the binaries of `previous` (level 9), `level8` to `level3`, or `oldest` (level 2).
-pub(crate) fn release_dir(name: &str) -> PathBuf {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target").join(name);
-    assert!(directory.join("lvs-agent").exists(), "run `tests/upgrade/build {name}` first");
+/// Returns the directory with the binaries of the previous release.
+pub(crate) fn previous_release() -> PathBuf {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/previous");
+    assert!(directory.join("lvs-agent").exists(), "run `tests/upgrade/build` first");
     directory
 }
 
@@ -49,28 +55,34 @@ fn document(fleet: &str, pool: &str) -> Document {
     }
 }
 
-/// Returns a document with three webhooks, of which the second uses `url_file` (feature level 4). None is reachable.
-fn document_with_url_file(pool: &str) -> Document {
-    let hook = |path: &str| format!("{{ url: 'http://127.0.0.1:9/{path}' }}");
-    let file = "{ url_file: /etc/lvsmesh/secrets/chat }";
-    document(
-        &format!(", notifications: {{ webhooks: [{}, {file}, {}] }}", hook("a"), hook("b")),
-        pool,
-    )
+/// Applies a document under the name of the stored fleets.
+fn apply(fleet: &Fleet, document: &Document) {
+    let yaml = document.to_yaml().replacen(lvsmesh_tests::document::FLEET, FLEET, 1);
+    let _applied = fleet.ctl.apply(&yaml, &["--yes"]).expect_success();
 }
 
-const URL_FILE_KEY_PATH: &str = "fleet.notifications.webhooks[1].url_file";
-
-fn run_json(ctl: &Lvsctl, command: &[&str]) -> Value {
+pub(super) fn run_json(ctl: &Lvsctl, command: &[&str]) -> Value {
     let text = ctl.run(&[command, &["-o", "json"]].concat()).expect_success();
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{command:?}: {error}\n{text}"))
 }
 
-#[track_caller]
-fn assert_refused(run: &CtlOutput, parts: &[&str]) {
-    assert_eq!(run.code, 1, "{}{}", run.out, run.err);
-    for part in parts {
-        assert!(run.err.contains(part), "{part} is not in: {}", run.err);
+/// Returns the state of the first endpoint's own replica.
+fn replica(ctl: &Lvsctl) -> State {
+    let file = ctl.directory.join("own.snapshot");
+    let _saved =
+        ctl.run(&["snapshot", "save", "--stale", &file.to_string_lossy()]).expect_success();
+    backup::decode(&std::fs::read(file).expect("it was saved")).expect("it is whole").state
+}
+
+/// Compares the nodes' replicas once they have applied the same entries.
+pub(super) fn assert_replicas_agree(nodes: &[Lvsctl]) {
+    let states = eventually("the replicas are at one index", Duration::from_secs(30), || {
+        let states: Vec<State> = nodes.iter().map(replica).collect();
+        states.iter().all(|state| state.applied() == states[0].applied()).then_some(states)
+    });
+    for state in &states {
+        assert_eq!(hash_state(state), hash_state(&states[0]));
+        assert_eq!(state.history(), states[0].history());
     }
 }
 
@@ -84,14 +96,18 @@ struct Upgrade {
 }
 
 impl Upgrade {
-    fn start(release: &Path) -> Self {
+    /// Starts the previous release. With `stored_release`, the fleet continues one that this release has created, and
+    /// has its cluster version.
+    fn start(stored_release: Option<&'static str>) -> Self {
         let options = Options {
+            fleet_name: FLEET,
+            stored_release,
             timing_profile: "wan".to_owned(),
-            release_directory: Some(release.to_owned()),
+            release_directory: Some(previous_release()),
             ..Options::default()
         };
         let fleet = Fleet::start_on(Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, ARP_CLIENT]), &options);
-        fleet.apply(&document("", ""));
+        apply(&fleet, &document("", ""));
         let echoes =
             fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
         let capture = fleet.lab.start_capture();

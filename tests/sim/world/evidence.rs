@@ -9,7 +9,6 @@ use lvsmesh_core::failover::{
     Inquiries, Inquiry, ItemInquiries, ItemRecord, Neighbours, PROBE_INTERVAL, Traffic, Uplink,
 };
 use lvsmesh_core::time::nanos;
-use lvsmesh_core::version::Feature;
 use lvsmesh_core::vip_engine::Input;
 
 use super::liveness::POLL_INTERVAL;
@@ -99,10 +98,6 @@ impl Evidence {
 }
 
 impl World {
-    fn allows_confirmations(&self, node: usize) -> bool {
-        self.machines[node].agent.as_ref().is_some_and(|it| it.state.allows(Feature::Confirmations))
-    }
-
     pub(super) fn step_evidence(&mut self, node: usize) {
         let is_urgent = self.step_item(node)
             | (node < self.liveness_state().site.directors && self.step_uplinks(node));
@@ -137,7 +132,7 @@ impl World {
     }
 
     fn neighbours(&self, node: usize, network: usize) -> Neighbours {
-        let (state, is_enabled) = (self.liveness_state(), self.allows_confirmations(node));
+        let (state, is_enabled) = (self.liveness_state(), self.has_confirmations);
         let others = (0..state.site.directors).filter(|it| is_enabled && *it != node);
         let directors: BTreeSet<IpAddr> = others.map(|it| address(network, it)).collect();
         let has_gateway = self.segments.has_gateway;
@@ -175,8 +170,7 @@ impl World {
 
     /// Returns whether a result, a question or an answer has changed.
     fn step_uplinks(&mut self, node: usize) -> bool {
-        let has_members =
-            self.liveness_state().conditions.has_witness && self.allows_confirmations(node);
+        let has_members = self.liveness_state().conditions.has_witness && self.has_confirmations;
         if !self.segments.has_gateway && !has_members {
             return false;
         }
@@ -254,6 +248,6 @@ impl World {
             fitness.has_clients.extend(uplink.has_clients().then(|| network.to_string()));
             inquiry.merge(uplink.inquiry());
         }
-        if self.allows_confirmations(node) { inquiry } else { Inquiry::default() }
+        if self.has_confirmations { inquiry } else { Inquiry::default() }
     }
 }

@@ -77,8 +77,6 @@ impl World {
     ) -> Result<(), Violation> {
         (self.segments.directors, self.segments.policy) = (site.directors, site.policy);
         let state = fleet::state_with_fixed_document(&mut self.rng, site.directors, site.voters);
-        let parts = Parts { version: self.cluster_version, ..state.parts() };
-        let state = State::from_parts(parts).unwrap();
         let disks: Vec<_> = self.machines[..site.voters].iter().map(|it| it.disk.clone()).collect();
         fleet::write_initial_logs(&disks, &state, true);
         let voters = site.voters;

@@ -3,7 +3,6 @@
 
 use lvsmesh_core::lease::Timing;
 use lvsmesh_core::time::nanos;
-use lvsmesh_core::version::{Feature, LEVEL};
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
 use super::evidence::{Conditions, WITNESS};
@@ -144,9 +143,10 @@ impl Schedule {
         }
     }
 
-    fn run(&self, config: RunConfig, cluster_version: u32) -> Result<Record, Violation> {
+    fn run(&self, config: RunConfig, has_confirmations: bool) -> Result<Record, Violation> {
         let mut world = World::new(config);
-        (world.cluster_version, world.segments.has_gateway) = (cluster_version, self.has_gateway);
+        (world.has_confirmations, world.segments.has_gateway) =
+            (has_confirmations, self.has_gateway);
         world.segments.vips = (0..NETWORK_COUNT).map(vip_group).collect();
         world.start_site(self.site.clone(), self.timing, None)?;
         let conditions = Conditions {
@@ -163,7 +163,7 @@ impl Schedule {
         world.liveness_state_mut().transitions.clear();
 
         let accidents = self.accidents(holder).into_iter().collect();
-        world.trace_event(holder, || format!("version {cluster_version}: {accidents:?}"));
+        world.trace_event(holder, || format!("confirmations {has_confirmations}: {accidents:?}"));
         world.apply_accidents(Site { accidents, ..self.site.clone() })?;
         let mut duration = self.duration;
         if self.fault == Fault::Delay {
@@ -179,8 +179,8 @@ impl Schedule {
     }
 
     fn compare(&self, config: RunConfig) -> Result<Time, Violation> {
-        let (with, trade) = (self.run(config, LEVEL)?, self.trade());
-        let without = self.run(config, Feature::Confirmations.level() - 1)?;
+        let (with, trade) = (self.run(config, true)?, self.trade());
+        let without = self.run(config, false)?;
         let excused = if trade == Some(Trade::IdleHolderInSplit) { self.duration } else { 0 };
         let from = usize::try_from(excused / POLL_INTERVAL).unwrap();
         compare_downtime(&with.downtime[from..], &without.downtime[from..])?;

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use lvsmesh_core::version::LEVEL;
 use serde_json::{Deserializer, Value};
 
 use super::venv_with_package;
@@ -37,6 +38,7 @@ impl Grpcurl {
         let CertificateFiles { ca, cert, key } = &self.operator_certificate;
         command.arg("-cacert").arg(ca).arg("-cert").arg(cert).arg("-key").arg(key);
         command.args(["-authority", "lvsmesh", "-emit-defaults"]);
+        command.args(["-H", &format!("lvsmesh-level: {LEVEL}")]);
         command.args(options).arg(&self.agent_endpoint).args(arguments);
         command
     }

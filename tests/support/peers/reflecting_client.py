@@ -13,6 +13,8 @@ from google.rpc import error_details_pb2
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 from grpc_status import rpc_status
 
+METADATA = [("lvsmesh-level", "10")]
+
 agent, ca, certificate, key, call, message = sys.argv[1:]
 files = [Path(file).read_bytes() for file in (ca, key, certificate)]
 options = [("grpc.ssl_target_name_override", "lvsmesh")]
@@ -26,7 +28,7 @@ with grpc.secure_channel(agent, grpc.ssl_channel_credentials(*files), options) a
         response_deserializer=response.FromString,
     )
     try:
-        reply = invoke(json_format.ParseDict(json.loads(message), request()), timeout=60)
+        reply = invoke(json_format.ParseDict(json.loads(message), request()), timeout=60, metadata=METADATA)
         result = {"answer": json_format.MessageToDict(reply)}
     except grpc.RpcError as error:
         result = {"code": error.code().name, "message": error.details()}

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use crate::fleet::handle::FleetHandle;
 use crate::transport::channels::one_line;
 
-/// Before 0.7.0, a standby reads its whole list.
+/// A standby without counters reads up to [`MAX_ENTRIES_WITHOUT_COUNTERS`] entries.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of entries that a comparison reads on each director.
 const MAX_ENTRIES: usize = 8192;

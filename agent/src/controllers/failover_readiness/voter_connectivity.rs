@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use lvsmesh_core::model::{Member, NodeId};
-use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::v1::{Links, PingRequest};
 use tokio::time::timeout;
 use tonic::Code;
@@ -33,7 +32,7 @@ impl LinkTester {
     /// Tests each link once, and returns the broken links. Returns `None` until enough rounds have run to detect one.
     pub(super) async fn run_round(&mut self, fleet: &FleetHandle) -> Option<Links> {
         let (state, voters) = (fleet.applied_state(), fleet.raft.status.borrow().voters.clone());
-        let supports_probes = state.allows(Feature::LinkProbes);
+        let supports_probes = state.rules().probes_links;
         if supports_probes {
             fleet.lease.inputs.send_command(LeaseCommand::Probe);
         }
@@ -75,8 +74,7 @@ async fn responds_to_ping(fleet: &FleetHandle, member: &Member) -> bool {
     let mut peer = fleet.channels.peer_client(member);
     match timeout(fleet.timeouts.answer, peer.ping(PingRequest::default())).await {
         Ok(Ok(_)) => true,
-        // An older agent does not implement `Ping`.
-        Ok(Err(status)) => matches!(status.code(), Code::Unimplemented | Code::PermissionDenied),
+        Ok(Err(status)) => status.code() == Code::PermissionDenied,
         Err(_) => false,
     }
 }

@@ -11,7 +11,6 @@ use lvsmesh_core::failover::{Inquiries, Neighbours};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::FrameWatch;
 use lvsmesh_kernel::interface::Interface;
 
@@ -20,23 +19,20 @@ const MAX_WITNESSES: usize = 3;
 /// With fewer other members on a segment, nobody can tell who is cut off.
 const MIN_MEMBERS: usize = 2;
 
-/// The known addresses of the other members. Empty below cluster version 7.
+/// The known addresses of the other members.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Members {
     /// The addresses that each director last reported. They stay while it is silent.
     directors: BTreeMap<NodeId, BTreeSet<IpAddr>>,
     /// The addresses with which the remaining members joined.
     others: Vec<Vec<IpAddr>>,
-    is_enabled: bool,
 }
 
 impl Members {
     /// Returns whether anything changed.
     pub(super) fn update(&mut self, state: &State, own_id: NodeId, inquiries: &Inquiries) -> bool {
-        let mut next = Self { is_enabled: state.allows(Feature::Confirmations), ..Self::default() };
-        for member in
-            state.members().filter(|it| it.id != own_id && state.allows(Feature::Confirmations))
-        {
+        let mut next = Self::default();
+        for member in state.members().filter(|it| it.id != own_id) {
             let reported =
                 inquiries.get(&member.id).map(|it| &it.addresses).filter(|it| !it.is_empty());
             match reported.or_else(|| self.directors.get(&member.id)) {
@@ -114,10 +110,7 @@ impl Segment {
         let vip_endings: BTreeSet<u32> = vips.iter().map(FrameWatch::compared_bits).collect();
         let is_distinct = |it: &IpAddr| !vip_endings.contains(&FrameWatch::compared_bits(it));
         let own_addresses = own.iter().map(|it| it.addr()).filter(is_distinct).collect();
-        let own = networks()
-            .map(|own| own.addr())
-            .min_by_key(IpAddr::is_ipv6)
-            .filter(|_| members.is_enabled);
+        let own = networks().map(|own| own.addr()).min_by_key(IpAddr::is_ipv6);
         let neighbours = Neighbours { own, references, has_gateway, directors };
         Some(Self { ifindex: link.index, mac: link.mac?, neighbours, sources, own_addresses })
     }
@@ -136,7 +129,6 @@ mod tests {
         let members = Members {
             directors: [(NodeId(2), addresses(director))].into(),
             others: others.iter().map(|it| addresses(it)).collect(),
-            is_enabled: true,
         };
         let link = Interface { index: 2, mac: Some([2; 6]), addresses: own };
         Segment::new(&link, &addresses("192.0.2.100"), &addresses::<Vec<_>>(gateways), &members)

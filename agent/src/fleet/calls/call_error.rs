@@ -10,6 +10,7 @@ use lvsmesh_core::command::{Outcome, Rejection};
 use lvsmesh_core::peer_identity::Mismatch;
 use lvsmesh_core::pki::join_tokens::TokenRefusal;
 use lvsmesh_core::pki::operators::OperatorRole;
+use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::v1;
 use tonic::{Code, Status};
 
@@ -216,6 +217,15 @@ pub enum CallError {
         "the version of `{node}` is too old for this fleet: it has feature level {level}, and level {needed} is required"
     )]
     Outdated { node: String, level: u32, needed: u32 },
+    /// The client would send a document without the keys that it does not know.
+    #[error("{}; nothing was changed", describe_older_client(*level, *needed, key.as_deref()))]
+    OlderClient {
+        /// The feature level that the client has declared.
+        level: Option<u32>,
+        needed: u32,
+        /// Location of a key in the current document that the change would drop.
+        key: Option<String>,
+    },
     /// No other director is eligible to hold the VIPs.
     #[error("no other director can hold the VIPs: {reason}")]
     NobodyFit {
@@ -270,6 +280,12 @@ pub enum CallError {
 
 fn describe_fault_count(count: usize) -> String {
     format!("the document has {count} {}", if count == 1 { "error" } else { "errors" })
+}
+
+fn describe_older_client(level: Option<u32>, needed: u32, key: Option<&str>) -> String {
+    let level = level.map_or("no feature level".to_owned(), |it| format!("feature level {it}"));
+    let loss = key.map_or("keys that it does not know".to_owned(), |key| format!("`{key}`"));
+    format!("this client declares {level}, and could drop {loss}: level {needed} is required")
 }
 
 impl CallError {
@@ -343,6 +359,7 @@ impl CallError {
             | Self::NotDeclaredDown { .. }
             | Self::TooNew { .. }
             | Self::Outdated { .. }
+            | Self::OlderClient { .. }
             | Self::NobodyFit { .. }
             | Self::NoSetHolder { .. }
             | Self::NoIpvs { .. }
@@ -418,6 +435,10 @@ impl CallError {
                 "upgrade lvs-agent on every node first, see `lvsctl upgrade status`; `lvsctl node remove` removes a node that is permanently gone".to_owned(),
             ),
             Self::Outdated { .. } => Some("install the same version as on the fleet's nodes; `lvsctl version` shows it".to_owned()),
+            Self::OlderClient { .. } => Some(format!(
+                "upgrade lvsctl; a gRPC client must be built from this release's protos, and send the metadata \
+                 `lvsmesh-level: {LEVEL}`"
+            )),
             Self::LastDirector { .. } => Some("first undrain another director, add one to the group, or delete the group; nothing was changed".to_owned()),
             Self::NotDeclaredDown { .. } => Some(
                 "nothing was changed. `lvsctl status` shows which nodes are running; if one is gone for good, see \
@@ -568,6 +589,7 @@ impl CallError {
             | Self::NotDeclaredDown { .. }
             | Self::TooNew { .. }
             | Self::Outdated { .. }
+            | Self::OlderClient { .. }
             | Self::NobodyFit { .. }
             | Self::NotMoved { .. }
             | Self::NoSetHolder { .. }

@@ -11,7 +11,7 @@ use http::HeaderMap;
 use lvsmesh_core::command::{Command, Outcome};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::pki::operators::OperatorRole;
-use lvsmesh_core::version::LEVEL;
+use lvsmesh_core::version::{LEVEL, OLDEST};
 use lvsmesh_proto::version;
 use tokio::time::Instant;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -70,8 +70,8 @@ pub struct CallContext {
     /// Whether the call is idempotent, and may therefore be retried after a broken connection. Otherwise a broken
     /// connection is reported as an unknown outcome.
     pub repeatable: bool,
-    /// Feature level of the caller's client.
-    pub level: u32,
+    /// The feature level that the caller's client has declared.
+    pub level: Option<u32>,
     pub deadline: Instant,
 }
 
@@ -139,7 +139,7 @@ impl CallContext {
             only: None,
             forwarded: false,
             repeatable: true,
-            level: LEVEL,
+            level: Some(LEVEL),
             deadline: Instant::now() + DEFAULT_CALL_TIMEOUT,
         }
     }
@@ -156,7 +156,8 @@ impl CallContext {
         if let Some(from) = self.from.and_then(|from| from.to_string().parse().ok()) {
             metadata.insert(SOURCE_ADDRESS_HEADER, from);
         }
-        version::set_client_level(metadata, self.level);
+        // A 0.9.0 leader would hide document keys from a client below its level.
+        version::set_client_level(metadata, self.level.unwrap_or(LEVEL).max(OLDEST));
         propagate::inject(metadata);
         request
     }
@@ -340,9 +341,6 @@ impl Leader {
             | ProposeError::Busy
             | ProposeError::Configuration
             | ProposeError::Disk => CallError::NotLeader,
-            ProposeError::NotFinalized { .. } => {
-                CallError::Internal { doing: "propose the change", reason: error.to_string() }
-            }
             ProposeError::Lost => CallError::Unconfirmed { quorum: true },
             ProposeError::TimedOut { .. } => {
                 let status = self.raft.status.borrow();

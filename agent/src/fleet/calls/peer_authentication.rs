@@ -47,7 +47,7 @@ impl FleetHandle {
         {
             return Ok(judgement);
         }
-        // An older version sends no incarnation, and an unknown node has no registered address to query.
+        // A command beside a stopped agent has no incarnation, and an unknown node has no registered address to query.
         let Some(member) = state.member(id).filter(|_| incarnation != 0) else {
             return Ok(Judgement::Member);
         };

@@ -1,7 +1,6 @@
-//! Audit log: records each change with its author in the Raft log, if the cluster version supports auditing.
+//! Audit log: records each change with its author in the Raft log.
 
 use lvsmesh_core::command::{AuditRecord, Command, Outcome};
-use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 
 use crate::fleet::calls::call_error::CallError;
@@ -24,8 +23,7 @@ impl FleetHandle {
         self.propose_idempotent(context, "", description, command).await
     }
 
-    /// Like [`Self::propose_audited`], but applies the command at most once per request ID, provided that
-    /// [`Self::has_audit_log`] is true.
+    /// Like [`Self::propose_audited`], but applies the command at most once per request ID.
     ///
     /// # Errors
     ///
@@ -37,16 +35,9 @@ impl FleetHandle {
         description: String,
         command: Command,
     ) -> Result<Outcome, CallError> {
-        let command = match self.has_audit_log() {
-            true => {
-                let act = AuditRecord {
-                    request: request_id.to_owned(),
-                    ..audit_entry(context, description)
-                };
-                Command::Asked { act, command: Some(Box::new(command)) }
-            }
-            false => command,
-        };
+        let act =
+            AuditRecord { request: request_id.to_owned(), ..audit_entry(context, description) };
+        let command = Command::Asked { act, command: Some(Box::new(command)) };
         self.leader.propose(command).await
     }
 
@@ -60,19 +51,8 @@ impl FleetHandle {
         context: &CallContext,
         description: String,
     ) -> Result<(), CallError> {
-        match self.has_audit_log() {
-            true => {
-                let command =
-                    Command::Asked { act: audit_entry(context, description), command: None };
-                self.leader.propose(command).await.map(drop)
-            }
-            false => Ok(()),
-        }
-    }
-
-    /// Whether the cluster version lets log entries record their author and request ID.
-    pub(crate) fn has_audit_log(&self) -> bool {
-        self.applied_state().allows(Feature::Audit)
+        let command = Command::Asked { act: audit_entry(context, description), command: None };
+        self.leader.propose(command).await.map(drop)
     }
 }
 

@@ -8,7 +8,6 @@ use futures_util::future::join_all;
 use lvsmesh_core::command::Command;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use lvsmesh_proto::v1;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
@@ -210,9 +209,7 @@ impl FleetHandle {
         description: String,
         command: Command,
     ) -> Result<Option<String>, CallError> {
-        if !self.applied_state().allows(Feature::JournalMerge) {
-            Ok(None)
-        } else if self.serving.is_local_only() || self.serving.has_uncommitted_changes() {
+        if self.serving.is_local_only() || self.serving.has_uncommitted_changes() {
             self.submit_drain_or_override(context, description, command).await
         } else {
             self.leader.propose(command).await.map(|_| None)

@@ -264,10 +264,6 @@ impl ServedState {
         command: Command,
     ) -> Result<u64, ProposeError> {
         let LocalChanges { journal, base_state, journal_progressed_at, .. } = local;
-        let cluster_version = base_state.state.cluster_version();
-        if !command.is_allowed_at(cluster_version) {
-            return Err(ProposeError::NotFinalized { needed: command.level(), cluster_version });
-        }
         if journal.first().is_none() {
             *journal_progressed_at = Instant::now();
         }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use tokio::sync::watch;
 
 #[derive(Clone, Debug)]
@@ -52,7 +51,7 @@ pub(crate) fn restored_disk_message(node: &str, other: &str) -> String {
 /// Returns the command with which an admin lets a sole voter lead without the consent of `partner`.
 pub(crate) fn lead_alone_command(state: &State, partner: &str) -> String {
     let is_pair = state.members().filter(|it| it.is_director()).count() == 2;
-    if is_pair && state.allows(Feature::NodeDown) {
+    if is_pair {
         format!("lvsctl node down {partner}")
     } else {
         format!("lvsctl node remove {partner} --force")

@@ -25,7 +25,7 @@ pub enum Claimant {
     Original,
     /// Another agent responds at the registered address, so the caller is a clone.
     Copy(SocketAddr),
-    /// The query got no response, or one from an older version without incarnations. The caller is accepted.
+    /// The query got no response. The caller is accepted.
     Unknown,
 }
 

@@ -3,9 +3,10 @@
 //! A node exits when it reads a log entry above its feature level, because its state would otherwise diverge.
 
 use lvsmesh_core::command::Command;
-use lvsmesh_core::document::feature_level::Need;
+use lvsmesh_core::document::feature_level::{Need, highest_need};
+use lvsmesh_core::model::Document;
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
+use lvsmesh_core::version::OLDEST;
 use tokio::sync::RwLockReadGuard;
 
 use crate::fleet::calls::call_error::CallError;
@@ -14,12 +15,20 @@ use crate::fleet::changes::audit::audit_entry;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::reports::node_status::NodeResponses;
 
-/// Returns the feature level requirement of an `lvsctl` subcommand.
-pub(crate) fn subcommand_level_requirement(subcommand: &str, feature: Feature) -> Need {
-    Need { path: "lvsctl".to_owned(), word: subcommand.to_owned(), level: feature.level() }
-}
-
 impl FleetHandle {
+    /// Checks that every member supports the document's keys. Call it before forwarding the document, because a leader
+    /// that lacks a key would silently drop it.
+    ///
+    /// # Errors
+    ///
+    /// See [`Self::check_member_feature_levels`].
+    pub(crate) async fn check_document_levels(&self, document: &Document) -> Result<(), CallError> {
+        match highest_need(document) {
+            Some(need) => self.check_member_feature_levels(&need).await,
+            None => Ok(()),
+        }
+    }
+
     /// Checks that every member, including the leader, supports the required feature level. Queries the members only if
     /// the cluster version is too low.
     ///
@@ -98,7 +107,7 @@ impl FleetHandle {
         if !self.raft.status.borrow().settled {
             return Err(CallError::NotLeader);
         }
-        let needed = self.applied_state().cluster_version();
+        let needed = self.applied_state().cluster_version().max(OLDEST);
         match level >= needed {
             true => Ok(guard),
             false => Err(CallError::Outdated { node: name.to_owned(), level, needed }),
@@ -106,10 +115,11 @@ impl FleetHandle {
     }
 }
 
-/// Returns the dry-run warning for a change that would raise the cluster version.
-pub(crate) fn dry_run_version_bump_warning(need: &Need, state: &State) -> Option<String> {
+/// Returns the dry-run warning for a document that would raise the cluster version.
+pub(crate) fn dry_run_version_bump_warning(document: &Document, state: &State) -> Option<String> {
     let from = state.cluster_version();
-    (need.level > from).then(|| version_bump_warning(need, from, "would be raised"))
+    let need = highest_need(document).filter(|need| need.level > from)?;
+    Some(version_bump_warning(&need, from, "would be raised"))
 }
 
 fn version_bump_warning(need: &Need, from: u32, verb: &str) -> String {

@@ -376,8 +376,8 @@ async fn detect_being_a_clone(
     (found != incarnation).then(|| NonMember::copy(identity.id, member.grpc))
 }
 
-/// Returns the incarnation of `member`'s agent at `peer`. Returns `None` if there is no response, another node
-/// responds, or the agent's version reports no incarnation.
+/// Returns the incarnation of `member`'s agent at `peer`. Returns `None` if there is no response, or another node
+/// responds.
 pub(crate) async fn query_incarnation(
     mut peer: PeerClient<PeerChannel>,
     member: &Member,
@@ -386,7 +386,7 @@ pub(crate) async fn query_incarnation(
     let response =
         timeout(request_timeout, peer.self_(SelfRequest {})).await.ok()?.ok()?.into_inner();
     let is_same_node = response.status.is_some_and(|status| status.id == member.id.0);
-    (is_same_node && response.incarnation != 0).then_some(response.incarnation)
+    is_same_node.then_some(response.incarnation)
 }
 
 #[cfg(test)]

@@ -182,8 +182,7 @@ impl FleetHandle {
     }
 }
 
-/// Checks that a status response comes from `member`. Without TLS, an agent before 0.3.0 identifies itself only in its
-/// status.
+/// Checks that a status response comes from `member`.
 pub(super) fn check_responder(
     member: &Member,
     response: SelfResponse,

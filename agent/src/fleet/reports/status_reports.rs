@@ -1,7 +1,7 @@
 //! Statuses that real servers push to the leader, so that `lvsctl status` does not call every node of a large fleet.
 //!
 //! Directors and voters are always queried directly, because verdicts depend on their current state. The leader
-//! subscribes to all other nodes. A node without a current report, such as a dead node or one of an older release, is
+//! subscribes to all other nodes. A node without a current report, such as a dead node, is
 //! queried directly too.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::node_status::{NodeResponses, check_responder};
 use super::status_report_store::StatusReports;
@@ -27,8 +27,6 @@ const DEBOUNCE: Duration = Duration::from_millis(50);
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// How often the leader updates its subscriptions and retries failed ones.
 const RESUBSCRIBE_INTERVAL: Duration = Duration::from_secs(1);
-/// Delay before retrying a node whose release does not support status reports.
-const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Guard that removes a node's stored status report when the leader's subscription to that node ends.
 struct Subscription<'a>(&'a StatusReports, NodeId);
@@ -167,7 +165,5 @@ async fn receive_status_reports(fleet: FleetHandle, member: Member) {
         }
         Ok::<(), Status>(())
     };
-    if receive.await.is_err_and(|status| status.code() == Code::Unimplemented) {
-        sleep(UNSUPPORTED_RETRY_DELAY).await;
-    }
+    let _ended = receive.await;
 }

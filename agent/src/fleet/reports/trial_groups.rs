@@ -6,7 +6,6 @@ use lvsmesh_core::events::Fact;
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::service_health::Reason;
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::v1::TrialObservation;
 use lvsmesh_proto::v1;
 
@@ -77,7 +76,7 @@ pub(crate) fn trial_facts(state: &State, responses: &NodeResponses) -> Vec<Fact>
         (!may_be_same && !is_renamed).then(|| Fact::TrialServed { group: vip.name.clone(), by })
     };
     let groups = state.declared_document().trial_groups();
-    groups.filter(|_| state.allows(Feature::TrialEvents)).filter_map(fact).collect()
+    groups.filter_map(fact).collect()
 }
 
 /// Whether `old` is an address of the member `new`, which was recorded before that machine joined.

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::v1::{AnnounceRequest, HandoverNotice};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -87,10 +86,8 @@ impl FleetHandle {
     /// Records why this node is about to hand `set` to node `to`, for the event of that move, and that the move belongs
     /// to the current trace.
     pub(crate) fn record_set_handover(&self, set: &SetName, to: NodeId, reason: String) {
-        // The default set's reason travels in the log. An agent without failover sets would misread the notice.
-        let is_useful =
-            self.failover_traces.is_exported && self.applied_state().allows(Feature::FailoverSets);
-        if is_useful || !set.is_default() {
+        // The default set's reason travels in the log.
+        if self.failover_traces.is_exported || !set.is_default() {
             let traceparent = propagate::current_traceparent();
             self.failover_traces.record_handover(set, self.identity.id, to, traceparent);
             self.set_handovers.insert(set.clone(), to, reason, true);

@@ -1,6 +1,5 @@
-//! Restores the state machine from the store at startup.
+//! Reads the stored snapshot and log, to restore the state machine from them.
 
-use lvsmesh_core::model::NodeId;
 use raft::eraftpb::EntryType;
 use raft::{GetEntriesContext, StorageError};
 
@@ -9,12 +8,12 @@ use crate::raft::storage::{LogStore, StoreError};
 
 const REPLAY_CHUNK_BYTES: u64 = 1 << 20;
 
-/// Returns the store's node ID and the effects that restore the state machine up to the stored applied index.
-/// Configuration changes are skipped, because the store has the resulting configuration.
-pub(super) fn replay_stored_log<S: LogStore>(
-    store: &S,
-) -> Result<(NodeId, Vec<NodeEffect>), StoreError> {
-    let id = store.id().ok_or_else(|| StoreError::Vacant { path: store.path().to_owned() })?;
+/// Returns the effects that restore the state machine up to the entry `last`. Configuration changes are skipped,
+/// because the store has the resulting configuration.
+pub(crate) fn read_stored_log(
+    store: &impl LogStore,
+    last: u64,
+) -> Result<Vec<NodeEffect>, StoreError> {
     let mut effects = Vec::new();
     let mut next = 1;
     if let Some(snapshot) = store.stored_snapshot()? {
@@ -22,7 +21,7 @@ pub(super) fn replay_stored_log<S: LogStore>(
         next = index + 1;
         effects.push(NodeEffect::Restore { index, data: snapshot.data });
     }
-    let end = store.applied() + 1;
+    let end = last + 1;
     while next < end {
         let entries = store
             .entries(next, end, REPLAY_CHUNK_BYTES, GetEntriesContext::empty(false))
@@ -39,7 +38,7 @@ pub(super) fn replay_stored_log<S: LogStore>(
             }
         }
     }
-    Ok((id, effects))
+    Ok(effects)
 }
 
 /// Recovers the [`StoreError`] inside a raft-rs error, or wraps the error as a read failure.

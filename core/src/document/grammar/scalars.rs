@@ -28,11 +28,6 @@ pub(crate) trait Field {
     fn write(&self) -> Option<Value>;
     fn validate(&self, _path: &str, _kind: Kind, _findings: &mut Findings) {}
     fn display_value(&self) -> String;
-
-    /// Returns the value, or a list's first item, for a message about the key.
-    fn example(&self) -> String {
-        self.display_value()
-    }
 }
 
 impl<T: Scalar> Field for Vec<T> {
@@ -50,10 +45,6 @@ impl<T: Scalar> Field for Vec<T> {
 
     fn display_value(&self) -> String {
         format_list(&self.iter().map(T::text).collect::<Vec<_>>())
-    }
-
-    fn example(&self) -> String {
-        self.first().map(T::text).unwrap_or_default()
     }
 }
 

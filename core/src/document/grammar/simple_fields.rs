@@ -8,7 +8,7 @@ use super::scalars::Field;
 use super::validation_error::Faults;
 use super::validation_rules::Findings;
 use super::value::Value;
-use crate::version::{OLDEST, UNDECLARED};
+use crate::version::{Feature, OLDEST};
 
 /// Declares the keys of a document map. `=> FIELD` binds a key to a model field, optionally followed by [`Setting`]
 /// method calls. The braces list the fields that are read by hand, with a placeholder if the type has no default. A new
@@ -43,9 +43,10 @@ pub(crate) use settings;
 /// Binds one document key to a field of the model `T`.
 pub(crate) struct Setting<T> {
     pub(crate) key: Key,
-    /// The first feature level that supports the key, if the key is newer than its map.
+    /// The first feature level that supports the key, but at least [`OLDEST`].
     pub(crate) level: u32,
     omits_default: bool,
+    is_appended: bool,
     should_write: fn(&T) -> bool,
     get: fn(&T) -> &dyn Field,
     get_mut: fn(&mut T) -> &mut dyn Field,
@@ -57,12 +58,26 @@ impl<T> Setting<T> {
         get: fn(&T) -> &dyn Field,
         get_mut: fn(&mut T) -> &mut dyn Field,
     ) -> Self {
-        Self { key, level: OLDEST, omits_default: false, should_write: |_| true, get, get_mut }
+        Self {
+            key,
+            level: OLDEST,
+            omits_default: false,
+            is_appended: false,
+            should_write: |_| true,
+            get,
+            get_mut,
+        }
     }
 
-    /// Marks the key as added in feature `level`. It is omitted at its default, which is how older releases behave.
-    pub(crate) const fn since(self, level: u32) -> Self {
-        Self { level, ..self.omit_default() }
+    /// Marks a key that the previous release lacks. Replace the call by [`Self::appended`] when the feature is deleted.
+    #[cfg_attr(not(test), allow(dead_code, reason = "not every release adds a key"))]
+    pub(crate) const fn since(self, feature: Feature) -> Self {
+        Self { level: feature.level(), ..self.appended() }
+    }
+
+    /// Marks a key that is newer than its map. It is omitted at its default, and its changes are listed last.
+    pub(crate) const fn appended(self) -> Self {
+        Self { is_appended: true, ..self.omit_default() }
     }
 
     pub(crate) const fn omit_default(self) -> Self {
@@ -81,16 +96,8 @@ impl<T> Setting<T> {
         (self.get)(model).display_value()
     }
 
-    pub(crate) fn example(&self, model: &T) -> String {
-        (self.get)(model).example()
-    }
-
     pub(crate) fn reset_to_default(&self, model: &mut T) {
         self.set_field(model, self.key.default_value());
-    }
-
-    pub(crate) fn copy_field(&self, from: &T, to: &mut T) {
-        self.set_field(to, (self.get)(from).write());
     }
 
     fn set_field(&self, model: &mut T, value: Option<Value>) {
@@ -185,7 +192,7 @@ impl<T> Settings<T> {
         }
     }
 
-    /// Diffs only the space-separated `keys`, in that order, to match the change history written by released versions.
+    /// Diffs only the space-separated `keys`, in that order, which the stored history of changes has.
     pub(crate) fn diff_keys(
         &self,
         prefix: &str,
@@ -207,39 +214,15 @@ impl<T> Settings<T> {
         }
     }
 
-    /// Diffs the keys from level 7 on, in the order of their declaration. It follows the calls of [`Self::diff_keys`].
-    pub(crate) fn diff_newer_keys(
+    /// Diffs the appended keys, in the order of their declaration. It follows the calls of [`Self::diff_keys`].
+    pub(crate) fn diff_appended_keys(
         &self,
         prefix: &str,
         models: (&T, &T),
         difference: &mut Difference,
     ) {
-        for setting in self.bound.iter().filter(|it| it.level >= 7) {
+        for setting in self.bound.iter().filter(|it| it.is_appended) {
             self.diff_keys(prefix, setting.key.name, models, difference);
         }
-    }
-
-    /// Resets the keys that a client at `level` cannot read.
-    pub(crate) fn hide(&self, level: u32, model: &mut T) {
-        for setting in self.settings_used_above_level(level.max(UNDECLARED), model) {
-            setting.reset_to_default(model);
-        }
-    }
-
-    /// Copies those keys from `current`, unless the client has `sent` them itself. Returns their paths.
-    pub(crate) fn restore(&self, level: u32, path: &str, current: &T, sent: &mut T) -> Vec<String> {
-        let mut hidden = self.settings_used_above_level(level.max(UNDECLARED), current);
-        hidden.retain(|setting| setting.is_default(sent));
-        hidden.iter().for_each(|setting| setting.copy_field(current, sent));
-        hidden.iter().map(|setting| format!("{path}.{}", setting.key.name)).collect()
-    }
-
-    /// Returns the settings that are non-default in `model` and unsupported at feature level `level`.
-    pub(crate) fn settings_used_above_level(
-        &self,
-        level: u32,
-        model: &T,
-    ) -> Vec<&'static Setting<T>> {
-        self.bound.iter().filter(|it| it.level > level && !it.is_default(model)).collect()
     }
 }

@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 
 use super::*;
-use crate::document::feature_level::{for_client, keep_hidden, needs};
 use crate::document::{failover_set_faults, failover_set_warnings};
 use crate::model::{Member, NodeId, Role, SetName, Vip};
 
@@ -52,20 +51,16 @@ fn nat_in_both_sets(db_pool: Value) -> Vec<(&'static str, Value)> {
 }
 
 #[test]
-fn keys_round_trip_need_level_6_and_survive_an_older_client() {
+fn keys_round_trip_and_have_a_change_line() {
     let current = two_sets(&[("vips.1.directors", tree!(["a", "b"]))]);
     assert_eq!(decode(&encode(&current)).unwrap(), current);
-    let paths = ["vips[1].failover_set", "vips[1].directors"];
-    let levels: Vec<_> = needs(&current).into_iter().map(|need| (need.path, need.level)).collect();
-    assert_eq!(levels, paths.map(|path| (path.to_owned(), 6)));
-
-    let mut sent = for_client(&current, 5);
+    let mut plain = current.clone();
+    plain.vips[1].failover_set = SetName::DEFAULT;
+    plain.vips[1].directors.clear();
     assert_eq!(
-        changes(&sent, &current),
+        changes(&plain, &current),
         ["vips/db: failover_set default -> db; directors all -> [a, b]"]
     );
-    assert_eq!(keep_hidden(&mut sent, &current, 5), paths);
-    assert_eq!(sent, current);
 }
 
 #[test]
@@ -81,7 +76,6 @@ fn directors_of_a_routed_group_are_stored_as_routed_directors() {
         (("vips.1.directors", tree!(["a"])), ("vips.1.routed.directors", tree!(["a"])));
     let document = two_sets(&[routed(), short.clone()]);
     assert_eq!(document, two_sets(&[routed(), long.clone()]));
-    assert_eq!(feature_level::level(&document), 4);
     assert_eq!(
         fault_lines(&two_sets_tree(&[routed(), short, long])),
         "vips[1].directors: means the same as `routed.directors`; remove one of them"

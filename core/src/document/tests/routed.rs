@@ -1,5 +1,4 @@
 use super::*;
-use crate::document::feature_level::{for_client, keep_hidden, level};
 use crate::model::{Scheduler, SchedulerFlag};
 
 /// Returns [`minimal_tree`] with a routed VIP group and `changes` applied.
@@ -92,13 +91,4 @@ fn settings_incompatible_with_routed_group_are_rejected_with_key_path() {
     }
     let with_wlc = decode(&routed_tree(&[sync(), ("services.0.scheduler", tree!("wlc"))])).unwrap();
     assert!(advice(&with_wlc)[0].contains("`wlc` uses connection counts"));
-}
-
-#[test]
-fn routed_group_survives_round_trip_through_older_client() {
-    let document = decode(&routed_tree(&[])).unwrap();
-    let mut visible = for_client(&document, 3);
-    assert_eq!((level(&document), level(&visible), faults(&visible)), (4, 2, vec![]));
-    assert_eq!(keep_hidden(&mut visible, &document, 3), ["vips[0]", "services[0]"]);
-    assert_eq!(visible, document);
 }

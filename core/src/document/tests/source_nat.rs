@@ -1,7 +1,6 @@
 //! The keys `services[].source_nat` and `fleet.ipvs.notrack`.
 
 use super::*;
-use crate::document::feature_level::{for_client, keep_hidden, needs};
 
 fn source_nat_document() -> Document {
     let mut tree = minimal_tree();
@@ -12,17 +11,9 @@ fn source_nat_document() -> Document {
 }
 
 #[test]
-fn keys_round_trip_and_survive_an_older_client() {
+fn keys_round_trip() {
     let document = source_nat_document();
     assert_eq!(decode(&encode(&document)), Ok(document.clone()));
-    let paths = ["fleet.ipvs.notrack", "services[0].source_nat"];
-    let newest = needs(&document).into_iter().filter(|need| need.level == 6);
-    assert_eq!(newest.map(|need| need.path).collect::<Vec<_>>(), paths);
-
-    let mut visible = for_client(&document, 5);
-    assert!(!visible.fleet.ipvs.notrack && !visible.services[0].source_nat);
-    assert_eq!(keep_hidden(&mut visible, &document, 5), paths);
-    assert_eq!(visible, document);
 }
 
 #[test]

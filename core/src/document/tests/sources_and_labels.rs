@@ -1,7 +1,6 @@
 //! `vrrp.sources` and `labels` of a VIP group.
 
 use super::*;
-use crate::document::feature_level::{for_client, keep_hidden, needs};
 use crate::kernel_planner::Interfaces;
 
 fn document_with_both_keys() -> Document {
@@ -54,22 +53,9 @@ fn invalid_labels_are_rejected() {
 }
 
 #[test]
-fn sources_and_labels_need_level_6_and_survive_an_older_client() {
-    let current = document_with_both_keys();
-    assert_eq!(decode(&encode(&current)).unwrap(), current);
-    let paths = ["vips[0].vrrp.sources", "vips[0].labels"];
-    let levels: Vec<_> = needs(&current).into_iter().map(|need| (need.path, need.level)).collect();
-    assert_eq!(levels, paths.map(|path| (path.to_owned(), 6)));
-
-    let mut sent = for_client(&current, 5);
-    assert!(needs(&sent).is_empty());
-    assert_eq!(keep_hidden(&mut sent, &current, 5), paths);
-    assert_eq!(sent, current);
-
-    let mut sent = for_client(&current, 5);
-    sent.vips[0].addresses = vec![IpAddr::from([192, 0, 2, 101])];
-    assert_eq!(keep_hidden(&mut sent, &current, 5), ["vips[0].vrrp.sources"]);
-    assert!(sent.vips[0].labels.is_empty());
+fn sources_and_labels_round_trip() {
+    let document = document_with_both_keys();
+    assert_eq!(decode(&encode(&document)).unwrap(), document);
 }
 
 #[test]

@@ -2,9 +2,7 @@ use std::net::IpAddr;
 
 use super::*;
 use crate::document::faults;
-use crate::document::feature_level::{for_client, keep_hidden};
 use crate::model::{Fleet, Forwarding, Pool, RealServer, Service, VipRoute};
-use crate::version::{LEVEL, UNDECLARED};
 
 fn ip(last_octet: u8) -> IpAddr {
     IpAddr::from([192, 0, 2, last_octet])
@@ -73,7 +71,7 @@ fn served_address_cannot_go_on_trial_under_any_name() {
     let merged = Vip { addresses: vec![ip(9), ip(1)], excluded: 1, ..group("new", 9, true) };
     let routed = Vip { trial: true, ..Vip::new_routed("routed", vec![ip(1)]) };
     for on_trial in [group("web", 1, true), group("renamed", 1, true), merged, routed] {
-        let faults = change_faults(&current, &document([group("db", 4, true), on_trial]), LEVEL);
+        let faults = change_faults(&current, &document([group("db", 4, true), on_trial]));
         assert_eq!(paths(&faults), ["vips[1].trial"]);
         assert!(faults[0].message.starts_with("192.0.2.1 is in VIP group `web`"), "{faults:?}");
         assert!(faults[0].hint.as_ref().unwrap().starts_with("remove `trial: true`"));
@@ -83,43 +81,19 @@ fn served_address_cannot_go_on_trial_under_any_name() {
 #[test]
 fn served_group_without_addresses_cannot_go_on_trial() {
     let cloud = |trial| document([Vip { addresses: Vec::new(), ..group("cloud", 1, trial) }]);
-    assert_eq!(paths(&change_faults(&cloud(false), &cloud(true), LEVEL)), ["vips[0].trial"]);
-    assert_eq!(change_faults(&cloud(true), &cloud(false), LEVEL), []);
+    assert_eq!(paths(&change_faults(&cloud(false), &cloud(true))), ["vips[0].trial"]);
+    assert_eq!(change_faults(&cloud(true), &cloud(false)), []);
 }
 
 #[test]
 fn ending_a_trial_is_named_and_cannot_be_rolled_back() {
     let current = document([group("web", 1, true), group("db", 2, true), group("mail", 3, true)]);
     let next = document([group("renamed", 1, false), group("db", 2, true)]);
-    assert_eq!(change_faults(&current, &next, LEVEL), []);
+    assert_eq!(change_faults(&current, &next), []);
     let warnings = change_warnings(&current, &next);
     assert!(
         matches!(&warnings[..], [it] if it.starts_with("vips/web: this change ends the trial"))
     );
     assert_eq!(rollback_fault(&current, &next).unwrap().path, "vips[0].trial");
     assert_eq!(rollback_fault(&current, &document([group("db", 2, true)])), None);
-}
-
-#[test]
-fn older_client_keeps_every_trial() {
-    let routed = Vip { trial: true, ..Vip::new_routed("routed", vec![ip(2)]) };
-    let current = document([group("web", 1, true), routed]);
-    for level in UNDECLARED..Feature::Trials.level() {
-        let mut sent = for_client(&current, level);
-        assert_eq!(sent.trial_groups().count(), 0);
-        keep_hidden(&mut sent, &current, level);
-        assert_eq!(sent, current, "level {level}");
-        assert_eq!(change_faults(&current, &sent, level), []);
-    }
-}
-
-#[test]
-fn older_client_cannot_move_an_address_out_of_a_trial_or_take_the_group() {
-    let current = document([group("web", 1, true)]);
-    let moved = document([group("web", 5, true), group("other", 1, false)]);
-    assert_eq!(paths(&change_faults(&current, &moved, 8)), ["vips[1].addresses"]);
-    let mut taken = current.clone();
-    taken.vips[0].vrrp.coexist = Coexist::Contest;
-    assert_eq!(paths(&change_faults(&current, &taken, 8)), ["vips[0].vrrp.coexist"]);
-    assert_eq!(change_faults(&current, &taken, LEVEL), []);
 }

@@ -3,7 +3,6 @@
 use super::*;
 use crate::health_probes::{Hint, HintedProbe, Suspects, watched_ports};
 use crate::model::{NodeId, Protocol};
-use crate::state::Parts;
 
 const NODE: NodeId = NodeId(2);
 
@@ -163,14 +162,10 @@ fn flapping_server_is_probed_once_in_ten_seconds_and_its_last_hint_is_kept() {
 }
 
 #[test]
-fn ports_are_watched_and_hints_are_used_from_cluster_version_7() {
-    let mut leader = Leader::new(model::Check { port: Some(8080), ..tcp_check(3) });
+fn ports_of_servers_and_checks_are_watched() {
+    let leader = Leader::new(model::Check { port: Some(8080), ..tcp_check(3) });
     let ports = |state: &State| watched_ports(state, state.member(NODE).unwrap());
     assert_eq!(ports(&leader.fleet.state), [(Protocol::Tcp, 80), (Protocol::Tcp, 8080)].into());
-    leader.fleet.state =
-        State::from_parts(Parts { version: 6, ..leader.fleet.state.parts() }).unwrap();
-    leader.fleet.change_leader();
-    assert_eq!((ports(&leader.fleet.state).len(), leader.hint(Hint::ListenerClosed).len()), (0, 0));
 }
 
 #[test]

@@ -27,14 +27,6 @@ fn discovered_document() -> Document {
 }
 
 impl TestFleet {
-    fn at_cluster_version_5(document: Document) -> Self {
-        let mut fleet = Self::new(document);
-        let mut parts = fleet.state.parts();
-        parts.version = 5;
-        fleet.state = State::from_parts(parts).unwrap();
-        fleet
-    }
-
     /// Reports .9 with weight 1, and .10 and .11 with weight 0.
     fn report_unlisted(&mut self, last_octets: &[u8]) {
         self.run_command(Command::Discovered(Discovered {
@@ -79,29 +71,11 @@ fn only_expire_nodest_conn_is_set_unless_the_document_decides() {
 }
 
 #[test]
-fn defaults_start_when_the_upgrade_is_finalized_and_are_announced() {
-    let mut fleet = TestFleet::at_cluster_version_5(discovered_document());
-    let warnings_at = |fleet: &TestFleet, version| {
-        connection_expiry_warnings(&fleet.state, fleet.state.document(), version)
-    };
-    assert!(fleet.planned_ipvs_sysctls().is_empty() && warnings_at(&fleet, 5).is_empty());
-    let warnings = warnings_at(&fleet, 6);
-    let [sysctl, discovery] = warnings.as_slice() else { panic!("{warnings:?}") };
-    assert!(sysctl.contains(EXPIRE) && discovery.contains("discovery source"), "{warnings:?}");
-
-    let mut planner = IncrementalPlanner::new(LVS_1);
-    planner.update_holding(&Arc::new(fleet.state.clone()), &Holdings::default());
-    fleet.run_command(Command::Finalize { level: 6 });
-    assert!(planner.update_holding(&Arc::new(fleet.state.clone()), &Holdings::default()).others);
-    assert_eq!(fleet.planned_ipvs_sysctls(), [(EXPIRE.to_owned(), 1)]);
-    assert_eq!(warnings_at(&fleet, 6), [""; 0]);
-
-    // This is how earlier releases store every document that has `values`.
-    let stored = with_sysctls(discovered_document(), SysctlProfile::Kernel, &[("drop_entry", 1)]);
-    let fleet = TestFleet::at_cluster_version_5(stored);
-    assert_eq!(warnings_at(&fleet, 6), [""; 0]);
-    let without_profile = reference_document();
-    assert_eq!(connection_expiry_warnings(&fleet.state, &without_profile, 6).len(), 1);
+fn dropping_the_profile_announces_the_default_sysctl() {
+    let current = with_sysctls(discovered_document(), SysctlProfile::Kernel, &[("drop_entry", 1)]);
+    assert_eq!(connection_expiry_warnings(&current, &current), [""; 0]);
+    let warnings = connection_expiry_warnings(&current, &reference_document());
+    assert!(matches!(&warnings[..], [warning] if warning.contains(EXPIRE)), "{warnings:?}");
 }
 
 #[test]
@@ -110,7 +84,7 @@ fn dropping_the_profile_announces_the_removal_of_unlisted_servers() {
     let fleet = TestFleet::new(with_sysctls(discovered_document(), SysctlProfile::Kernel, &values));
     let mut document = with_sysctls(discovered_document(), SysctlProfile::Unset, &values);
     let is_announced = |document: &Document| {
-        let warnings = connection_expiry_warnings(&fleet.state, document, 6);
+        let warnings = connection_expiry_warnings(fleet.state.document(), document);
         warnings.iter().any(|warning| warning.contains("discovery source"))
     };
     assert!(is_announced(&document));

@@ -256,7 +256,7 @@ fn arb_observed() -> impl Strategy<Value = Observed> {
 fn arb_globals() -> impl Strategy<Value = Globals> {
     let timeouts = (1u32..4, 1u32..4, 1u32..4);
     (timeouts, option::of(arb_daemon())).prop_map(|((tcp, tcp_fin, udp), daemon)| Globals {
-        timeouts: crate::plan::ipvs_settings::Timeouts { tcp, tcp_fin, udp },
+        timeouts: ipvs_settings::Timeouts { tcp, tcp_fin, udp },
         daemons: daemon
             .map(|daemon| SyncDaemon { max_length: 1472, ..daemon })
             .into_iter()

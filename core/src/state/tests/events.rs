@@ -216,7 +216,6 @@ fn each_failover_set_has_its_own_holder_events_alert_and_history() {
     for (unix_ms, facts, expected) in steps {
         assert_eq!(fleet.apply_and_collect_events(unix_ms, Command::Seen(facts)), expected);
     }
-    assert_eq!(Command::Seen(vec![unheld()]).level(), 6);
     let lost = fleet.state.active_alerts().into_iter().filter(|it| it.kind == Kind::VipsLost);
     assert_eq!(
         lost.map(|it| (it.failover_set, it.unix_ms)).collect::<Vec<_>>(),

@@ -182,7 +182,7 @@ impl Group {
         let advert = packet.decoded.as_ref().ok().map(|received| &received.advert);
         if !packet.marked
             && source.is_ipv4()
-            && advert.is_some_and(|advert| !self.is_from_older_agent(now, source, advert))
+            && advert.is_some_and(|advert| !self.may_have_lost_its_mark(now, source, advert))
         {
             return false;
         }
@@ -278,14 +278,14 @@ impl Group {
         self.is_learned_source(source)
     }
 
-    /// Whether an unmarked advert from a member's address may come from an older agent, which does not set the mark.
-    /// Such an agent advertises only while it holds, and with the group's priority.
-    fn is_from_older_agent(&mut self, now: Mono, source: IpAddr, advert: &Advert) -> bool {
+    /// Whether an unmarked advert from a member's address may come from an agent, through a network that clears ECN bits.
+    /// That is assumed only for what a holder sends: an advert with the group's priority.
+    fn may_have_lost_its_mark(&mut self, now: Mono, source: IpAddr, advert: &Advert) -> bool {
         self.coexist.require_probes();
         if advert.priority == PRIORITY_GOODBYE {
             return self.coexist.foreign(now).is_none_or(|master| master.source != source);
         }
-        // Every agent that knows named sets marks its adverts.
+        // The holder of a named set is known from its heartbeats.
         if !self.is_in_default_set() {
             return false;
         }

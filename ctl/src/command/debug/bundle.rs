@@ -73,10 +73,7 @@ async fn collect_bundle(
     collected
         .files
         .push(BundleFile::new("status.txt", render::status::render_status(&status, true)));
-    collected.files.push(BundleFile::new(
-        "status.json",
-        to_json(&render::status::with_missing_fields_filled(&status))?,
-    ));
+    collected.files.push(BundleFile::new("status.json", to_json(&status)?));
     let desired = collect::collect_document_and_history(client, &mut collected).await;
     let revision = desired.as_ref().map_or(0, |desired| desired.revision);
     let document = desired.and_then(|desired| Document::try_from(desired.document?).ok());

@@ -88,16 +88,6 @@ impl Undrain {
             idle,
             ..
         } = response;
-        // An agent before 0.4.0 does not say whether the name is a director's.
-        if changed.is_none()
-            && undrained.is_empty()
-            && filter.service.is_empty()
-            && !for_reboot
-            && director::exists(&client, &target).await
-            && let Ok(outcome) = director::undrain(&client, format, &target).await
-        {
-            return Ok(outcome);
-        }
         if let Some(named) = director.filter(|director| director.drained) {
             if !named.in_pool && filter.service.is_empty() && !for_reboot {
                 return undrain_director(&client, &target).await;

@@ -36,12 +36,8 @@ impl List {
                 return Err(failure.with_hint("`lvsctl pool list` shows all pools"));
             }
         }
-        let is_old_agent =
-            pools.iter().any(|pool| pool.real_servers > 0 && pool.servers.is_empty());
-        let warning =
-            is_old_agent.then(|| "an agent before 0.5.0 cannot list a pool's servers".to_owned());
         let text =
             format_output(options.format(), &Json { pools: &pools }, || render_pools(&pools))?;
-        Ok(Outcome::success(text).with_warnings(warning.as_slice()))
+        Ok(Outcome::success(text))
     }
 }

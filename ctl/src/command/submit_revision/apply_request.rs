@@ -6,7 +6,7 @@ use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 
 use super::wait::WaitUntil;
-use crate::client::{Client, RequiredLevel, Retry};
+use crate::client::{Client, Retry};
 use crate::command::duration::parse_duration_with_days;
 use crate::error::{Exit, Failure};
 
@@ -110,11 +110,9 @@ impl ChangeRequest {
             request_id: id.clone(),
         };
         check_request_len(&request)?;
-        let required_level = RequiredLevel::for_document(&self.document);
         let retry = Retry::for_request_id(&id).unless_dry_run(request.dry_run);
         let Some(confirm_within) = confirm_within else {
             let response = client.call_mutating(retry, request, async |control, request| {
-                required_level.check_agent_support(control).await?;
                 control.apply(request).await
             });
             return Ok((response.await?, None));
@@ -123,7 +121,6 @@ impl ChangeRequest {
         let request = v1::ApplyOnTrialRequest { change: Some(request), confirm_within_ms };
         let response = client
             .call_mutating(retry, request, async |control, request| {
-                required_level.check_agent_support(control).await?;
                 control.apply_on_trial(request).await
             })
             .await?;

@@ -3,16 +3,14 @@
 use lvsmesh_core::document;
 use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
-use tonic::{Code, Response};
 
 use super::ChangeRequest;
 use super::removals::{DEFAULT_MAX_DELETE, RemovalCounts};
-use crate::client::{Client, RequiredLevel};
+use crate::client::Client;
 use crate::command::get::{DesiredState, fetch_revision, fetch_revision_to_change};
 use crate::command::prompt::{self, Answer};
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
-use crate::render::plan::NOT_TRIED_WARNING;
 
 /// Maximum number of outages that a prompt or an error lists.
 const MAX_SHOWN_OUTAGES: usize = 20;
@@ -61,8 +59,8 @@ impl ChangeRequest {
             refuse_outages(&plan)?;
             self.expected_revision.get_or_insert(plan.revision);
         }
-        if plan.covers_all_keys && !plan.unchanged {
-            for note in try_notes(&plan, options.refuse_outage) {
+        if !plan.unchanged {
+            for note in try_notes(&plan) {
                 print_stderr(&note);
             }
         }
@@ -115,7 +113,6 @@ impl ChangeRequest {
         }
     }
 
-    /// Returns an empty plan if the agent is too old to make one.
     async fn predict_outages(
         &self,
         client: &Client,
@@ -130,23 +127,11 @@ impl ChangeRequest {
             ..v1::PlanRequest::default()
         };
         super::check_request_len(&request)?;
-        let required_level = RequiredLevel::for_document(&self.document);
-        client
-            .call(request, async |control, request| {
-                required_level.check_agent_support(control).await?;
-                match control.plan(request).await {
-                    Err(status) if status.code() == Code::Unimplemented => {
-                        Ok(Response::new(Default::default()))
-                    }
-                    result => result,
-                }
-            })
-            .await
+        client.call(request, async |control, request| control.plan(request).await).await
     }
 }
 
-/// A plan for a prompt is only advice. An agent before 0.8.0 waits for every node, and compares the revision with its
-/// own, which may lag. The change itself reports a real conflict.
+/// A plan for a prompt is only advice. The change itself reports a real conflict.
 fn continue_without_plan(failure: Failure) -> Result<v1::PlanResponse, Failure> {
     if !matches!(failure.exit_code, Exit::TimedOut | Exit::Conflict) {
         return Err(failure);
@@ -162,19 +147,13 @@ fn refuse_outages(plan: &v1::PlanResponse) -> Result<(), Failure> {
         return Err(Failure { details: shown_outages(plan), ..failure }
             .with_hint("if that is intended, leave out --refuse-outage"));
     }
-    if !plan.covers_all_keys {
-        let message = "an agent is too old to judge whether this change causes an outage; nothing was changed";
-        return Err(Failure::new(Exit::Failed, message).with_hint(
-            "--refuse-outage needs version 0.8.0 on the agent that lvsctl calls, and on the leader",
-        ));
-    }
     Ok(())
 }
 
-/// Renders what trying the change has shown besides outages. Warns about an old agent if the command `relies` on it.
-fn try_notes(plan: &v1::PlanResponse, relies: bool) -> Vec<String> {
+/// Renders what trying the change has shown besides outages.
+fn try_notes(plan: &v1::PlanResponse) -> Vec<String> {
     let Some(report) = &plan.tried else {
-        return Vec::from_iter(relies.then(|| format!("warning: {NOT_TRIED_WARNING}")));
+        return Vec::new();
     };
     let results = report.results.iter().take(MAX_SHOWN_OUTAGES).map(|it| ("tried", it));
     let warnings = report.warnings.iter().map(|it| ("warning", it));

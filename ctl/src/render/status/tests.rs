@@ -497,7 +497,7 @@ fn status_without_document_omits_vip_and_service_tables() {
 
 #[test]
 fn status_json_has_every_field_of_the_grpc_response() {
-    let text = serde_json::to_string(&with_missing_fields_filled(&healthy_status())).unwrap();
+    let text = serde_json::to_string(&healthy_status()).unwrap();
     let value: serde_json::Value = serde_json::from_str(&text).unwrap();
     let keys =
         |value: &serde_json::Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>();

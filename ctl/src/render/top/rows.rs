@@ -215,10 +215,7 @@ fn service_rows(sample: &WatchTrafficResponse) -> Vec<(Row, Vec<Row>)> {
             .chain(sorry_servers)
             .map(|it| real_server_row(it, &traffic_by_address));
         let serving_count = format!("{} of {} serving", service.ready, service.total);
-        let verdict = ServiceHealth::for_service(
-            service,
-            sample.status.as_ref().map_or(&[], |status| &status.vips),
-        );
+        let verdict = ServiceHealth::for_service(service);
         let (health_rank, state) = match verdict.severity {
             Level::Down => (0, format!("✕ {verdict}")),
             Level::Unknown => (0, format!("? {verdict}")),

@@ -2,11 +2,11 @@
 
 use lvsmesh_core::command::{Apply, Command, LocalChange, Merge};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::version::Feature;
+use lvsmesh_core::version::OLDEST;
 use prost::Message as _;
 
 use super::common_types::{EXPECTED_FLEET_ID, decode_all, parse_field};
-use super::error::{DecodeError, check_feature_level, encode_feature_level};
+use super::error::{DecodeError, check_feature_level};
 use super::{change_confirmation, document_delta, drain, operators, overrides};
 use crate::convert::document;
 use crate::internal::v1 as internal;
@@ -53,7 +53,7 @@ fn to_log_entry_message(unix_ms: u64, command: &Command) -> internal::LogEntry {
     };
     internal::LogEntry {
         unix_ms,
-        level: encode_feature_level(command.level()),
+        level: OLDEST,
         vacates: matches!(inner, Some(Command::Remove { vacates: true, .. })),
         act: act.map(|act| operators::encode_audit_record(act, 0)),
         command: inner.and_then(encode_command),
@@ -126,8 +126,6 @@ fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
         Command::Seen(facts) => {
             Wire::Seen(internal::Facts { facts: facts.iter().map(Into::into).collect() })
         }
-        // The level 3 release has no finalize command. There, the entry's audit record raises the cluster version.
-        Command::Finalize { level } if *level <= Feature::Audit.level() => return None,
         Command::Finalize { level } => Wire::Finalize(*level),
         Command::SetFleetId(id) => Wire::FleetId(id.to_string()),
         Command::Merge(Merge { journal, changes }) => {
@@ -239,10 +237,6 @@ fn decode_command(
             unix_ms: wire.unix_ms,
         },
         Wire::RevokeToken(id) => Command::RevokeToken { id },
-        Wire::Finalize(level) if level <= Feature::Audit.level() => {
-            let (field, value) = ("entry.finalize", level.to_string());
-            return Err(DecodeError::Field { field, value, expected: "a level above 3" });
-        }
         Wire::Finalize(level) => {
             check_feature_level(level).map(|()| Command::Finalize { level })?
         }

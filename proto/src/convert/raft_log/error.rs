@@ -1,7 +1,7 @@
 //! Decoding errors and feature level checks for log entries and snapshots.
 
 use lvsmesh_core::state::Inconsistent;
-use lvsmesh_core::version::{LEVEL, OLDEST};
+use lvsmesh_core::version::LEVEL;
 
 use crate::convert::document::Refused;
 
@@ -33,11 +33,6 @@ pub enum DecodeError {
     /// The parts of a snapshot contradict each other.
     #[error(transparent)]
     Inconsistent(#[from] Inconsistent),
-}
-
-/// Encodes the oldest feature level as 0, so that the bytes match those that older versions write.
-pub(super) fn encode_feature_level(level: u32) -> u32 {
-    if level > OLDEST { level } else { 0 }
 }
 
 /// Rejects data of a newer feature level. Protobuf would skip its unknown fields, and this node would diverge from the

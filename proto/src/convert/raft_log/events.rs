@@ -5,6 +5,7 @@ use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::{Events, NotificationProgress, ReportedState};
 
 use super::error::DecodeError;
+use crate::convert::stored::drain_event;
 use crate::internal::v1::fact::Fact as Wire;
 use crate::internal::v1::partner::Partner as WirePartner;
 use crate::{internal::v1 as internal, v1};
@@ -50,15 +51,7 @@ fn decode_event(wire: v1::Event) -> Result<Event, DecodeError> {
         value: kind,
         expected: "a kind of event",
     })?;
-    // Level 3 stores the author and the message only in the reason: `drained by AUTHOR[: MESSAGE]`.
-    let legacy = reason.strip_prefix("drained by ");
-    let (author, message) = match legacy.filter(|_| kind == Kind::Drained && wire.author.is_empty())
-    {
-        Some(rest) => rest.split_once(": ").unwrap_or((rest, "")),
-        None => (wire.author.as_str(), wire.message.as_str()),
-    };
-    let (author, message) = (author.to_owned(), message.to_owned());
-    Ok(Event {
+    Ok(drain_event::complete(Event {
         number,
         unix_ms,
         kind,
@@ -68,11 +61,11 @@ fn decode_event(wire: v1::Event) -> Result<Event, DecodeError> {
         real_server,
         service,
         reason,
-        author,
-        message,
+        author: wire.author,
+        message: wire.message,
         target: wire.target,
         failover_set: wire.failover_set,
-    })
+    }))
 }
 
 impl From<&Fact> for internal::Fact {

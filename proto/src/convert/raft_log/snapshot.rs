@@ -3,21 +3,21 @@
 use std::sync::Arc;
 
 use lvsmesh_core::command::RevisionSummary;
-use lvsmesh_core::document::feature_level::{for_client, level};
 use lvsmesh_core::model::Document;
 use lvsmesh_core::pki::join_tokens::{JoinTokens, Token};
 use lvsmesh_core::pki::operators::Operator;
 use lvsmesh_core::state::{EarlierRevision, History, Inconsistent, Parts, Revision, State};
-use lvsmesh_core::version::{Feature, OLDEST};
+use lvsmesh_core::version::OLDEST;
 use prost::Message as _;
 
 use super::common_types::{EXPECTED_ADDRESS, EXPECTED_FLEET_ID, decode_all, parse_field};
-use super::error::{DecodeError, check_feature_level, encode_feature_level};
+use super::error::{DecodeError, check_feature_level};
 use super::{
     change_confirmation, document_delta, drain, events, key_rotation, operators, overrides,
     recent_changes, route_reports, tokens,
 };
 use crate::convert::document;
+use crate::convert::stored::{cluster_version, full_history};
 use crate::{internal::v1 as internal, v1};
 
 /// Maximum size of a snapshot's revision history. A snapshot is sent to a new node in one message of at most 64 MiB.
@@ -27,33 +27,13 @@ pub(super) const MAX_HISTORY_BYTES: usize = 32 << 20;
 /// kept.
 #[must_use]
 pub fn encode_snapshot(state: &State) -> Vec<u8> {
-    encode_parts(state.parts())
-}
-
-/// Encodes as much of the state as a client of feature level `client_level` can decode. If any revision uses a newer
-/// document key, only the current revision is kept, without such keys.
-pub(crate) fn encode_snapshot_for_level(client_level: u32, state: &State) -> Vec<u8> {
-    let events = state.events().clone();
-    let mut parts = Parts { version: client_level, events, ..state.parts() };
-    let earlier = parts.history.earlier().map(|earlier| &earlier.document.new);
-    if earlier.chain([&**state.declared_document()]).any(|document| level(document) > client_level)
-    {
-        let document = Arc::new(for_client(state.declared_document(), client_level));
-        let current = parts.history.revisions().next().map(|it| Revision { document, ..it });
-        parts.history = History::from_revisions(current.into_iter().collect()).unwrap_or_default();
-        // A pending confirmation refers to an earlier revision, which was just dropped.
-        parts.trial = None;
-    }
-    encode_parts(parts)
-}
-
-fn encode_parts(parts: Parts) -> Vec<u8> {
-    let (history, history_level) = if parts.version >= Feature::Deltas.level() {
+    let parts = state.parts();
+    let history = if state.rules().stores_deltas {
         truncate_history(delta_revisions(&parts.history), MAX_HISTORY_BYTES)
     } else {
-        truncate_history(full_revisions(&parts.history), MAX_HISTORY_BYTES)
+        truncate_history(full_history::encode(&parts.history), MAX_HISTORY_BYTES)
     };
-    let level = encode_feature_level(parts.version.max(history_level));
+    let level = parts.version.max(OLDEST);
     internal::Snapshot { level, history, ..snapshot_without_history(parts) }.encode_to_vec()
 }
 
@@ -69,6 +49,7 @@ pub(super) fn snapshot_without_history(parts: Parts) -> internal::Snapshot {
         .trial
         .as_ref()
         .map(|it| change_confirmation::encode_pending_change(it, parts.history.document()));
+    let (amended, cluster_version) = cluster_version::encode(parts.version);
     internal::Snapshot {
         level: 0,
         applied: parts.applied,
@@ -85,8 +66,8 @@ pub(super) fn snapshot_without_history(parts: Parts) -> internal::Snapshot {
         suspects: parts.suspects.iter().map(Into::into).collect(),
         discovered: parts.discovered.iter().map(Into::into).collect(),
         left: parts.left.iter().map(ToString::to_string).collect(),
-        amended: parts.version >= Feature::Deltas.level(),
-        cluster_version: if parts.version > Feature::Deltas.level() { parts.version } else { 0 },
+        amended,
+        cluster_version,
         drains: parts.drains.iter().map(drain::to_snapshot).collect(),
         overrides: parts.overrides.iter().map(overrides::to_snapshot).collect(),
         short: parts.short,
@@ -111,73 +92,48 @@ pub(super) fn snapshot_without_history(parts: Parts) -> internal::Snapshot {
     }
 }
 
-/// An encoded revision and the feature level needed to decode it.
-pub(super) type RevisionWithLevel = (internal::StoredRevision, u32);
-
-/// Returns every revision with its full document, newest first.
-pub(super) fn full_revisions(history: &History) -> impl Iterator<Item = RevisionWithLevel> {
-    history.revisions().map(|revision| encode_full_revision(&revision.summary, &revision.document))
-}
-
 /// Returns the current revision with its full document, then each earlier revision as a delta against its successor.
-fn delta_revisions(history: &History) -> impl Iterator<Item = RevisionWithLevel> {
+fn delta_revisions(history: &History) -> impl Iterator<Item = internal::StoredRevision> {
     let last = history
         .summaries()
         .next_back()
         .map(|summary| encode_full_revision(summary, history.document()));
-    let earlier = history.earlier().rev().map(|earlier| {
-        let stored = internal::StoredRevision {
-            summary: Some((&earlier.summary).into()),
-            document: None,
-            change: Some((&earlier.document).into()),
-        };
-        (stored, level(&earlier.document.new))
+    let earlier = history.earlier().rev().map(|earlier| internal::StoredRevision {
+        summary: Some((&earlier.summary).into()),
+        document: None,
+        change: Some((&earlier.document).into()),
     });
     last.into_iter().chain(earlier)
 }
 
-fn encode_full_revision(summary: &RevisionSummary, document: &Document) -> RevisionWithLevel {
-    let stored = internal::StoredRevision {
+pub(crate) fn encode_full_revision(
+    summary: &RevisionSummary,
+    document: &Document,
+) -> internal::StoredRevision {
+    internal::StoredRevision {
         summary: Some(summary.into()),
         document: Some(document.into()),
         change: None,
-    };
-    (stored, level(document))
+    }
 }
 
-/// Returns the newest revisions that fit into `max_bytes`, oldest first, and the feature level needed to decode them
-/// all. The newest revision is always included.
+/// Returns the newest revisions that fit into `max_bytes`, oldest first. The newest revision is always included.
 pub(super) fn truncate_history(
-    newest_first: impl Iterator<Item = RevisionWithLevel>,
+    newest_first: impl Iterator<Item = internal::StoredRevision>,
     max_bytes: usize,
-) -> (Vec<internal::StoredRevision>, u32) {
+) -> Vec<internal::StoredRevision> {
     let mut remaining = max_bytes;
     let mut kept = Vec::new();
-    let mut max_level = OLDEST;
-    for (stored, level) in newest_first {
+    for stored in newest_first {
         let rest = remaining.checked_sub(stored.encoded_len());
         if rest.is_none() && !kept.is_empty() {
             break;
         }
         remaining = rest.unwrap_or(0);
-        max_level = max_level.max(level);
         kept.push(stored);
     }
     kept.reverse();
-    (kept, max_level)
-}
-
-/// Returns whether an encoded snapshot may store its history as deltas, which is the case from cluster version 3.
-#[must_use]
-pub fn uses_delta_history(bytes: &[u8]) -> bool {
-    DeltaFlag::decode(bytes).is_ok_and(|flag| flag.amended)
-}
-
-/// Decodes only `Snapshot.amended`, skipping the other fields.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-struct DeltaFlag {
-    #[prost(bool, tag = "13")]
-    amended: bool,
+    kept
 }
 
 /// Decodes a snapshot.
@@ -188,8 +144,7 @@ struct DeltaFlag {
 pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
     let snapshot = internal::Snapshot::decode(bytes)?;
     check_feature_level(snapshot.level.max(snapshot.cluster_version))?;
-    let has_deltas = snapshot.amended || snapshot.history.iter().any(|it| it.change.is_some());
-    let implied_version = if has_deltas { Feature::Deltas.level() } else { OLDEST };
+    let version = cluster_version::decode(&snapshot);
     let history = decode_history(snapshot.history)?;
     let trial = snapshot
         .trial
@@ -205,7 +160,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
         history,
         trial,
         routes: route_reports::from_snapshot(snapshot.routes, snapshot.drained_directors)?,
-        version: snapshot.cluster_version.max(implied_version),
+        version,
         members: decode_all(snapshot.members, TryInto::try_into)?,
         departed: decode_all(snapshot.departed, TryInto::try_into)?,
         next_id: snapshot.next_id,
@@ -244,7 +199,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
 /// successor.
 fn decode_history(mut stored: Vec<internal::StoredRevision>) -> Result<History, DecodeError> {
     if stored.iter().all(|revision| revision.change.is_none()) {
-        return Ok(History::from_revisions(decode_all(stored, decode_revision)?)?);
+        return full_history::decode(stored);
     }
     let missing = DecodeError::Missing { field: "snapshot.history" };
     let last = decode_revision(stored.pop().ok_or(missing)?)?;
@@ -258,7 +213,7 @@ fn decode_history(mut stored: Vec<internal::StoredRevision>) -> Result<History, 
     Ok(History::from_deltas(earlier, last)?)
 }
 
-fn decode_revision(stored: internal::StoredRevision) -> Result<Revision, DecodeError> {
+pub(crate) fn decode_revision(stored: internal::StoredRevision) -> Result<Revision, DecodeError> {
     let document = stored.document.ok_or(DecodeError::Missing { field: "revision.document" })?;
     let document = Arc::new(document::decode_committed_document(&document)?);
     Ok(Revision { summary: decode_summary(stored.summary)?, document })

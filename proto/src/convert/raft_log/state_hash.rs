@@ -54,7 +54,7 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
     health.iter_mut().for_each(|change| change.on_agent = None);
     for discovered in &mut discovered {
         discovered.reason.clear();
-        // A node that an older release has run on may lack these.
+        // A stored snapshot may lack these.
         discovered.inherited.clear();
     }
     let strip_text = |event| v1::Event {

@@ -17,7 +17,7 @@ use lvsmesh_core::pki::join_tokens::Token;
 use lvsmesh_core::pki::lease_keys::{KeyName, KeyStep};
 use lvsmesh_core::pki::operators::{Operator, OperatorRole};
 use lvsmesh_core::state::{Inconsistent, Parts, State};
-use lvsmesh_core::version::LEVEL;
+use lvsmesh_core::version::{LEVEL, OLDEST};
 use proptest::option;
 use proptest::prelude::*;
 use prost::Message as _;
@@ -448,7 +448,6 @@ proptest! {
     #[test]
     fn snapshot_round_trips(state in arb_state()) {
         // `snapshot save` of 0.2.0 rejects anything newer.
-        prop_assert_eq!(internal::Snapshot::decode(&*encode_snapshot_for_level(4, &state)).unwrap().level, 4);
         prop_assert_eq!(decode_snapshot(&encode_snapshot(&state)), Ok(state));
     }
 
@@ -545,34 +544,15 @@ fn snapshot_with_delta_history_decodes_to_at_least_cluster_version_3() {
 fn entries_and_snapshots_of_newer_feature_level_are_rejected() {
     let command = Command::Remove { name: "web-1".into(), vacates: false };
     let mut entry = internal::LogEntry::decode(&*encode_entry(&command, "", 1, 1)).unwrap();
-    assert_eq!(entry.level, 0, "every version reads it");
+    assert_eq!(entry.level, OLDEST, "the previous release reads it, and no older one");
     for (level, expected) in [(LEVEL, None), (LEVEL + 1, Some(LEVEL + 1))] {
         entry.level = level;
         let error = decode_entry(&entry.encode_to_vec()).err();
         assert_eq!(error, expected.map(|needed| DecodeError::TooNew { needed }));
     }
     let mut snapshot = internal::Snapshot::decode(&*encode_snapshot(&State::default())).unwrap();
-    assert_eq!(snapshot.level, 0);
+    assert_eq!(snapshot.level, OLDEST);
     snapshot.level = LEVEL + 1;
     let error = decode_snapshot(&snapshot.encode_to_vec()).unwrap_err();
     assert_eq!(error, DecodeError::TooNew { needed: LEVEL + 1 });
-}
-
-#[test]
-fn entry_records_feature_level_of_its_document_keys() {
-    let mut document = Document::default();
-    let encoded_level = |document: &Document| {
-        let command = Command::Apply(Apply {
-            document: document.clone(),
-            expected_revision: None,
-            author: String::new(),
-            message: String::new(),
-            unix_ms: 0,
-        });
-        internal::LogEntry::decode(&*encode_entry(&command, "", 1, 1)).unwrap().level
-    };
-    assert_eq!(encoded_level(&document), 0);
-    let slow_start = Some(std::time::Duration::from_secs(30));
-    document.pools.push(Pool { slow_start, ..Pool::new("web", vec![]) });
-    assert_eq!(encoded_level(&document), 3);
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_agent::transport::channels::reason;
 use lvsmesh_agent::transport::trailers::{NO_LOG, NO_MEMBER, NO_QUORUM, NOT_LEADER};
+use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::control_client::ControlClient;
 use lvsmesh_tests::ctl::{CtlOutput, Lvsctl};
@@ -170,6 +171,8 @@ impl Clients {
             message: message(value),
             ..Default::default()
         };
+        let mut request = tonic::Request::new(request);
+        lvsmesh_proto::version::set_client_level(request.metadata_mut(), LEVEL);
         let (result, interval) = self.timed(|| {
             block_on(async {
                 Some(ControlClient::connect(socket.to_owned()).await.ok()?.apply(request).await)

@@ -43,12 +43,7 @@ impl Waiter {
     ) -> Result<v1::DrainResponse, Failure> {
         let hint = "its drain has not ended; repeat the command to keep waiting, or omit --wait to end it now";
         self.poll(&request.what, hint, async || {
-            let mut response = call_drain(client, request.clone()).await?;
-            if !response.checked {
-                response
-                    .warnings
-                    .push("an agent before 0.6.0 cannot run the health checks first".to_owned());
-            }
+            let response = call_drain(client, request.clone()).await?;
             Ok(match response.faults.first() {
                 Some(fault) => Progress::Waiting(format!("{}: {}", fault.address, fault.reason)),
                 None => Progress::Done(response),

@@ -9,7 +9,7 @@ use lvsmesh_proto::v1::{NodeStatus, RealServerStatus, ServiceStatus, StatusRespo
 use super::WaitUntil;
 use super::baseline::Baseline;
 use crate::command::vip::is_left_to_external_master;
-use crate::render::service_health::{ServiceHealth, is_in_intended_state};
+use crate::render::service_health::ServiceHealth;
 
 /// Maximum number of a group's unserved addresses that are named.
 const MAX_SHOWN_ADDRESSES: usize = 10;
@@ -138,7 +138,7 @@ impl RolloutProgress {
                 continue;
             }
             // Two states are intended: no real server, and a VIP left to another VRRP router.
-            let verdict = ServiceHealth::for_service(service, &status.vips);
+            let verdict = ServiceHealth::for_service(service);
             let yields = service.reasons.first().is_some_and(|it| {
                 it.kind == Why::Silent.kind()
                     || (has_external_master && it.kind == Why::NoHolder.kind())
@@ -176,7 +176,7 @@ pub(super) fn has_reason(service: &ServiceStatus, reason: &Why) -> bool {
 
 /// Whether the real server should get traffic, and does not.
 pub(super) fn is_down(real: &RealServerStatus) -> bool {
-    !gets_traffic(real) && !is_in_intended_state(real)
+    !gets_traffic(real) && !real.intended()
 }
 
 /// Returns the reason why `vip` is not served, if any. A group that yields to another VRRP router counts as served.

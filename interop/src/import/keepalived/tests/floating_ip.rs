@@ -1,6 +1,5 @@
 //! Tests for director pairs that have only a VIP, tracking and notify scripts.
 
-use lvsmesh_core::document::feature_level;
 use lvsmesh_core::model::{Attach, Failback};
 
 use super::*;
@@ -166,10 +165,9 @@ fn link_local_gateway_is_imported_in_each_form() {
         let counts: Vec<usize> = document.vips.iter().map(|vip| vip.addresses.len()).collect();
         assert_eq!(counts, address_counts, "{text}");
         assert!(document.vips.iter().all(|vip| vip.attach == Attach::Address), "{text}");
-        assert_eq!(feature_level::level(&document), 9, "{text}");
     }
-    let released_form = import_pair(&instance_conf(1, &gateway("2001:db8::1/64")), "");
-    assert!(feature_level::level(&released_form.document) < 9 && !released_form.report.differs);
+    let with_global_address = import_pair(&instance_conf(1, &gateway("2001:db8::1/64")), "");
+    assert!(!with_global_address.report.differs);
     let report =
         import_pair(&instance_conf(1, &format!("use_vmac\n{}", gateway("2001:db8::1"))), "").report;
     assert!(

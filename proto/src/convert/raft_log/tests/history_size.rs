@@ -7,7 +7,8 @@ use lvsmesh_core::model::Service;
 use lvsmesh_core::state::{History, Revision};
 
 use super::*;
-use crate::convert::raft_log::snapshot::{MAX_HISTORY_BYTES, full_revisions, truncate_history};
+use crate::convert::raft_log::snapshot::{MAX_HISTORY_BYTES, truncate_history};
+use crate::convert::stored::full_history;
 
 #[test]
 fn snapshot_drops_oldest_revisions_over_size_limit() {
@@ -26,7 +27,7 @@ fn snapshot_drops_oldest_revisions_over_size_limit() {
         Revision { summary, document: Arc::clone(&document) }
     };
     let history = |from| History::from_revisions((from..12).map(revision).collect()).unwrap();
-    let all = truncate_history(full_revisions(&history(7)), MAX_HISTORY_BYTES).0;
+    let all = truncate_history(full_history::encode(&history(7)), MAX_HISTORY_BYTES);
     assert_eq!(all.len(), 5);
     let size = |kept: &[internal::StoredRevision]| -> usize {
         kept.iter().map(internal::StoredRevision::encoded_len).sum()
@@ -34,7 +35,7 @@ fn snapshot_drops_oldest_revisions_over_size_limit() {
     for (max_bytes, expected) in
         [(size(&all), 5), (size(&all) - 1, 4), (size(&all[3..]), 2), (0, 1)]
     {
-        let kept = truncate_history(full_revisions(&history(7)), max_bytes).0;
+        let kept = truncate_history(full_history::encode(&history(7)), max_bytes);
         assert_eq!(kept, all[5 - expected..], "{max_bytes} bytes");
     }
 

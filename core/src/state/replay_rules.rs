@@ -1,0 +1,82 @@
+//! How log entries are applied at the cluster versions below 10.
+//!
+//! Stored logs still have such entries, and nodes have their snapshots at different indexes. Every node must therefore
+//! get the result that the entry had when it was written. `tests/upgrade/logs` records those results.
+//!
+//! Add no rule: a change of behaviour travels in the entry instead (ADR 0020).
+
+use super::State;
+
+/// The cluster version of the first release, and of a state that has none recorded.
+pub const FIRST_VERSION: u32 = 2;
+
+/// The cluster version that has no `Finalize` entry. The first delta, audit record or observation raises a fleet to it.
+pub const IMPLIED_VERSION: u32 = 3;
+
+/// The rules in force at one cluster version. All of them hold from version 10 on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rules {
+    /// Entries have events.
+    pub(super) records_events: bool,
+    /// A pool that switches to discovery keeps its listed real servers until the source responds.
+    pub(super) seeds_discovery: bool,
+    /// A real server that has traffic keeps it while its agent joins.
+    pub(super) adopts_serving_machines: bool,
+    /// Expired and used join tokens make room for new ones.
+    pub(super) evicts_tokens: bool,
+    /// Drains and overrides are recorded for the merge of a holder's journal.
+    pub(super) records_recent_changes: bool,
+    /// A join that replaces a member has an event, and the replaced machine gets no traffic.
+    pub(super) reports_replacements: bool,
+    /// A join token records that it is for several machines.
+    pub(super) records_shared_tokens: bool,
+    /// The event log also keeps older events that do not follow from health checks.
+    pub(super) keeps_older_events: bool,
+    /// A director's drain, and an operator's rollback of a pending change, have their own events.
+    pub(super) reports_operator_actions: bool,
+    /// A holder whose VIP groups are all on trial has no event.
+    pub(super) ignores_idle_holder: bool,
+    /// A real server that leaves its registry's maintenance mode gets a slow start.
+    pub(super) starts_slowly_after_maintenance: bool,
+
+    /// Snapshots store earlier revisions as deltas. A reader infers the cluster version from that.
+    pub stores_deltas: bool,
+
+    // The next three matter only while a node follows a 0.9.0 leader, which does not raise the cluster version.
+    /// The leader accepts readiness reports per item.
+    pub reports_item_readiness: bool,
+    /// Voters send probes to each other's lease port, so that missing probes show a broken link.
+    pub probes_links: bool,
+    /// Voters send fitness reports, and preempt a faulty holder under `vrrp-fallback`.
+    pub(crate) reports_fitness: bool,
+}
+
+impl Rules {
+    #[must_use]
+    pub const fn at(version: u32) -> Self {
+        Self {
+            records_events: version >= 3,
+            seeds_discovery: version >= 3,
+            adopts_serving_machines: version >= 4,
+            evicts_tokens: version >= 5,
+            records_recent_changes: version >= 5,
+            reports_replacements: version >= 6,
+            records_shared_tokens: version >= 7,
+            keeps_older_events: version >= 8,
+            reports_operator_actions: version >= 9,
+            ignores_idle_holder: version >= 10,
+            starts_slowly_after_maintenance: version >= 10,
+            stores_deltas: version >= 3,
+            reports_item_readiness: version >= 4,
+            probes_links: version >= 4,
+            reports_fitness: version >= 5,
+        }
+    }
+}
+
+impl State {
+    #[must_use]
+    pub const fn rules(&self) -> Rules {
+        Rules::at(self.cluster_version)
+    }
+}

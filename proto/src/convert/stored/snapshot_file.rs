@@ -1,0 +1,10 @@
+//! A snapshot file that an agent up to 0.9.0 has saved for an older client. Its body is only an excerpt that this client
+//! could decode, and its header has the complete state.
+
+use crate::internal::v1::SnapshotHeader;
+
+/// Removes the complete state from the header, if the header has it.
+pub(crate) fn take_complete_state(header: &mut SnapshotHeader) -> Option<Vec<u8>> {
+    let fields = [&mut header.newer_state, &mut header.state].map(std::mem::take);
+    fields.into_iter().find(|bytes| !bytes.is_empty())
+}
