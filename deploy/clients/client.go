@@ -165,7 +165,7 @@ func main() {
 		agents = append(agents, connect(os.Args[1], agent))
 	}
 	control := agents[0]
-	// The feature level of the .proto files. Without it, the agent omits newer keys from the document.
+	// The feature level of the .proto files. Without it, the agent refuses to change the document.
 	unlimited := metadata.AppendToOutgoingContext(context.Background(), "lvsmesh-level", "10")
 	ctx, cancel := context.WithTimeout(unlimited, 5*time.Minute)
 	defer cancel()

@@ -38,7 +38,7 @@
     msg: "the document is no longer in force: {{ (lvsmesh_history.stdout | from_json)[0].message }}"
   when: lvsmesh_superseded
 
-# If this fails, as with a package before 0.9.0 or without a quorum, the fleet rolls back when its timer expires.
+# If this fails, as without a quorum, the fleet rolls back when its timer expires.
 - name: Roll the change back
   ansible.builtin.command: "lvsctl rollback --pending {{ lvsmesh_applied.revision }}"
   delegate_to: "{{ lvsmesh_seed }}"
