@@ -22,7 +22,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component rustfmt,clippy
-      - run: tests/runner/checks rustfmt clippy
+      - run: sudo tests/install linters
+      - run: tests/runner/checks rustfmt clippy lint_shell lint_python lint_types lint_javascript
 
   test:
     runs-on: ubuntu-24.04
