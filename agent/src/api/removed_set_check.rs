@@ -73,7 +73,7 @@ fn find_fault(state: &State, responses: &NodeResponses, document: &Document) -> 
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_proto::internal::v1::ExcludingItem;
+    use lvsmesh_proto::internal::v1::{ExcludingItem, SelfResponse};
 
     use super::*;
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, document_with_named_set};
