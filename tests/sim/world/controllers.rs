@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lvsmesh_agent::controllers::election_priority::{internal::unleased_holder_priority, priority};
+use lvsmesh_agent::controllers::election_priority::{priority, unleased_holder_priority};
 use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::raft::node::NodeInput;
 use lvsmesh_core::command::Command;

@@ -2,7 +2,6 @@
 //! and then stop moving the VIPs.
 
 use lvsmesh_core::lease::{Profile, Timing};
-use lvsmesh_core::state::{Parts, State};
 
 use super::agent_tasks::{DisabledRule, LivenessState};
 use super::groups::vip_group;
