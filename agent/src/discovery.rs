@@ -125,7 +125,7 @@ pub(crate) async fn run_with_checks(
         }
     };
     tokio::select! {
-        () = leader_task::run_while_leader_or_holder(fleet.serving.clone(), shutdown, discover) => {}
+        () = leader_task::run_while_leader_or_any_holder(fleet.serving.clone(), shutdown, discover) => {}
         () = local_results::follow_holder(fleet) => {}
     }
 }

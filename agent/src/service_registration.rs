@@ -61,7 +61,7 @@ pub async fn run(
     };
     let state = fleet.serving.subscribe();
     shutdown
-        .run_until_cancelled(run_while_leader_or_holder(roles, || {
+        .run_until_cancelled(run_while_leader_or_leaderless_holder(roles, || {
             supervise_publishers(state.clone(), context.clone())
         }))
         .await;
@@ -91,7 +91,7 @@ enum Activity {
 
 /// Runs `controller` whenever this node is the leader or holds a set without one, and drops it otherwise.
 /// Returns when `controller` does, or when Raft or the lease thread has stopped.
-async fn run_while_leader_or_holder<F: Future<Output = ()>>(
+async fn run_while_leader_or_leaderless_holder<F: Future<Output = ()>>(
     mut roles: Roles,
     controller: impl Fn() -> F,
 ) {

@@ -37,7 +37,7 @@ pub async fn run(
     secrets: Secrets,
     shutdown: CancellationToken,
 ) {
-    leader_task::run_while_leader_or_holder(serving, shutdown, |serving, state| {
+    leader_task::run_while_leader_or_any_holder(serving, shutdown, |serving, state| {
         supervise_senders(serving, state, failures.clone(), secrets.clone(), observer.clone())
     })
     .await;

@@ -187,7 +187,7 @@ async fn only_leader_or_holder_without_lease_publishes() {
         lease_status: lease_status_rx,
         authority: authority.subscribe(),
     };
-    tokio::spawn(run_while_leader_or_holder(roles, controller));
+    tokio::spawn(run_while_leader_or_leaderless_holder(roles, controller));
     let mut wait_for_count = async |expected: u32| {
         let active_count_rx = active_count_rx.wait_for(|count| *count == expected);
         drop(timeout(Duration::from_secs(60), active_count_rx).await.expect("in time").unwrap());

@@ -51,7 +51,7 @@ impl Proposer for ServedState {
 /// Runs `controller` on the served state while this node is the leader or holder, until `shutdown` is cancelled. The
 /// controller keeps running when a holder gains or loses its quorum. The holder of a named failover set counts only
 /// while it has no leader.
-pub(crate) async fn run_while_leader_or_holder<F: Future<Output = ()>>(
+pub(crate) async fn run_while_leader_or_any_holder<F: Future<Output = ()>>(
     serving: ServedState,
     shutdown: CancellationToken,
     controller: impl Fn(ServedState, watch::Receiver<Applied>) -> F,
