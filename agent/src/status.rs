@@ -5,6 +5,7 @@
 
 mod addressing;
 mod causes;
+mod collect;
 pub mod diagnostics;
 pub(crate) mod director_states;
 mod directors;
@@ -14,6 +15,7 @@ mod historical_status;
 pub mod ipvs_table;
 pub(crate) mod local_node;
 mod pools;
+mod problems;
 mod recent_change;
 pub(crate) mod routed_vips;
 mod services;
@@ -23,46 +25,35 @@ mod takeover;
 pub(crate) mod traffic;
 mod trials;
 mod vip_groups;
-mod warnings;
 pub(crate) mod watch;
 pub(crate) mod watch_limit;
 
 use std::collections::BTreeMap;
 
 use lvsmesh_core::command::{Drain, Override, Place, Verdict};
-use lvsmesh_core::document::advice_on_voters;
 use lvsmesh_core::failover::Loss;
-use lvsmesh_core::kernel_planner::{self, ServiceView};
-use lvsmesh_core::model::PoolIndex;
-use lvsmesh_core::model::{Document, Member, NoQuorum, NodeId};
-use lvsmesh_core::peer_identity::SECOND_INIT;
-use lvsmesh_core::released_text::PeerError;
-use lvsmesh_core::service_health::{Facts, Level};
+use lvsmesh_core::kernel_planner;
+use lvsmesh_core::model::{Member, NodeId, PoolIndex};
+use lvsmesh_core::service_health::Level;
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
-use lvsmesh_proto::internal::status::{Severity, SyncState};
+use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
 use crate::fleet::membership::removal_detection::NonMember;
-use crate::fleet::reports::director_differences::director_differences;
-use crate::fleet::reports::failure_impact::{
-    ADD_DIRECTOR_COMMAND, BrokenLink, FailureImpact, critical_real_server_nodes, only_director_note,
-};
+use crate::fleet::reports::failure_impact::{FailureImpact, critical_real_server_nodes};
 use crate::fleet::reports::fleet_service_health::verdict_facts;
 use crate::fleet::reports::fleet_view::liveness_evidence;
 use crate::fleet::reports::member_interfaces::MemberInterfaces;
-use crate::fleet::reports::node_status::NodeError;
 use crate::fleet::reports::node_status::{
-    NodeResponses, base_node_status, holds_any_set, successful_responses,
+    NodeError, NodeResponses, base_node_status, holds_any_set, successful_responses,
 };
 use crate::node::identity::Identity;
 use crate::raft::RaftStatus;
 use causes::Evidence;
 pub(crate) use historical_status::past_status;
-use services::{add_service_warnings, count_unchecked_real_servers, service_status};
-use sole_voter::{demotion_warning, stop_warning};
-use warnings::{Assessment, Topic, Warnings};
+use services::{count_unchecked_real_servers, service_status};
+use sole_voter::stop_warning;
 
 /// Builds the status of the whole fleet.
 #[must_use]
@@ -101,7 +92,7 @@ fn fleet_status_at(
     };
     let sign_of_life = |id: NodeId| liveness_evidence(&impact.fleet_view, responses, id);
     let to_node_status = |member: &Member| v1::NodeStatus {
-        may_declare_down: sole_voter::may_declare_down(state, raft, member.id)
+        may_declare_down: raft.survivor().obstacle(member.id).is_none()
             && responses.get(&member.id).is_none_or(Result::is_err)
             && sign_of_life(member.id).is_none(),
         stop_outage: Some(
@@ -143,18 +134,19 @@ fn fleet_status_at(
     }
     found_services::set_takeover_risks(&mut status, &services, responses);
     director_states::set_states(&mut status, state, responses);
-    let warnings = collect_warnings(state, raft, responses, &services, (&facts, &impact), &status);
     let has_broken_link = !impact.broken_links().is_empty();
     let evidence = Evidence { state, raft, responses, status: &status, has_broken_link };
-    let causes = evidence.causes(warnings.with_topics());
+    let problems = collect::collect_problems(evidence, &services, &facts, &impact);
+    let merged = problems::merge_real_servers(&problems);
+    let causes = evidence.causes(&merged);
     let mut summary = summary::summarize(&status, state.declared_document(), &facts, causes);
     let is_outage = [Level::Down, Level::Unknown].iter().any(|it| it.name() == summary.state);
     // A rollback needs a quorum.
-    if is_outage && status.quorum && evidence.may_be_misconfigured(warnings.with_topics()) {
+    if is_outage && status.quorum && evidence.may_be_misconfigured(&merged) {
         summary.causes.extend(now_ms.and_then(|now_ms| recent_change::note(state, now_ms)));
     }
     status.summary = Some(summary);
-    (status.warnings, status.concerns) = warnings.finish();
+    (status.warnings, status.concerns) = (problems::lines(&problems), problems::concerns(&merged));
     status
 }
 
@@ -281,233 +273,6 @@ fn member_status(
         },
         Some(Ok(_) | Err(_)) | None => base,
     }
-}
-
-/// Collects all warnings, most urgent first: outages, then risks of an outage, then anomalies.
-fn collect_warnings(
-    state: &State,
-    raft: &RaftStatus,
-    responses: &NodeResponses,
-    services: &[ServiceView],
-    (facts, impact): (&Facts, &FailureImpact<'_>),
-    status: &v1::StatusResponse,
-) -> Warnings {
-    let (mut warnings, interfaces) = (Warnings::default(), MemberInterfaces::new(state, responses));
-    addressing::add_lost_address_warnings(
-        &mut warnings,
-        raft,
-        responses,
-        status.quorum,
-        &interfaces,
-    );
-    if let Some(own) = state.member(raft.id).filter(|_| !status.quorum && raft.voters.is_empty()) {
-        let assessment = Assessment::trouble("lvsctl status  # on another node");
-        let line = format!(
-            "{} has not received the fleet's state: the leader must reach it at TCP {}, and it must reach the leader",
-            own.name, own.grpc
-        );
-        warnings.push(&assessment, line);
-    } else if !status.quorum {
-        let reachable_voters =
-            raft.voters.iter().filter(|id| matches!(responses.get(id), Some(Ok(_)))).count();
-        let voters = raft.voters.len();
-        let (topic, description) = if reachable_voters > voters / 2 {
-            (Topic::Election, "electing a leader")
-        } else {
-            (Topic::NoQuorum, "no quorum")
-        };
-        let assessment = Assessment::trouble("lvsctl vip status");
-        let line = format!(
-            "{description}: {reachable_voters} of {voters} voters are reachable; the document cannot be changed until \
-             a leader is elected"
-        );
-        warnings.push_about(&assessment, topic, line);
-    }
-    vip_groups::add_holder_warnings(&mut warnings, state, responses, facts, &status.vips);
-    directors::add_vip_group_warnings(&mut warnings, state, responses, facts, &status.vips);
-    routed_vips::add_warnings(&mut warnings, state, facts, &status.vips);
-    trials::add_warnings(&mut warnings, state, responses, facts, &status.vips);
-    for member in state.members() {
-        let (name, address) = (&member.name, member.grpc);
-        // An unreachable node must be diagnosed locally.
-        let assessment = Assessment::trouble(format!("lvsctl doctor --local  # on {name}"));
-        match responses.get(&member.id) {
-            Some(Ok(_)) => {}
-            Some(Err(reason)) => {
-                let mut line = format!("node {name} ({address}) is unreachable: {reason}");
-                // Without a quorum, this node may be the one that is outside the fleet.
-                if status.quorum && PeerError::parse(&line) == Some(PeerError::UnknownCa) {
-                    line += &format!(
-                        ", so one of the two is outside the fleet. Only if `lvsctl history` there shows another fleet: \
-                         {SECOND_INIT}"
-                    );
-                }
-                warnings.push_about(&assessment, Topic::Unreachable(name.clone()), line);
-                if let Some(sign) = liveness_evidence(&impact.fleet_view, responses, member.id) {
-                    let port = address.port();
-                    let line =
-                        format!("{name} {sign}, but TCP {port} is unreachable: check the firewall");
-                    warnings.push_about(&assessment, Topic::SignOfLife(name.clone()), line);
-                }
-                if let Some(line) = demotion_warning(state, raft, member) {
-                    warnings.push_about(&assessment, Topic::Node(name.clone()), line);
-                }
-            }
-            None => {
-                let line = format!("node {name} ({address}) was not queried");
-                warnings.push_about(&assessment, Topic::Unreachable(name.clone()), line);
-            }
-        }
-    }
-    found_services::add_warnings(&mut warnings, status, responses);
-    add_service_warnings(&mut warnings, services, facts);
-    addressing::add_document_warnings(&mut warnings, state, &interfaces);
-    let assessment = Assessment::trouble("lvsctl doctor --all");
-    for BrokenLink { nodes, port, warning } in impact.broken_links() {
-        warnings.push_about(&assessment, Topic::BrokenLink { nodes, port }, warning);
-    }
-    // A strict pair gets its own warning, which includes the remedy.
-    if raft.voters.len() != 2 || no_quorum_policy_warning(state.document(), state, raft).is_none() {
-        directors::add_single_point_warnings(&mut warnings, state, impact);
-    }
-    for pool in status.pools.iter().filter(|it| it.sync_state() > Some(SyncState::Synced)) {
-        let v1::PoolStatus { name, source, state, reason, .. } = pool;
-        let is_paused = pool.sync_state() == Some(SyncState::Paused);
-        let reader = if status.quorum { &status.leader } else { "the holder" };
-        let assessment = Assessment::trouble(format!("journalctl -u lvs-agent  # on {reader}"));
-        let line = format!("pool {name}: its {source} discovery source is {state}: {reason}");
-        let topic = if is_paused { Topic::NeedsLeader } else { Topic::Other };
-        warnings.push_about(&assessment, topic, line);
-    }
-    directors::add_drain_causes(&mut warnings, state, &status.nodes);
-    directors::add_director_warnings(&mut warnings, state, responses, impact);
-    let assessment = Assessment::note("lvsctl doctor --all");
-    for note in director_differences(state, responses) {
-        warnings.push_cause_only(&assessment, Topic::Other, note.what);
-    }
-    let assessment = Assessment::trouble("lvsctl ipvs list --all");
-    warnings.extend(&assessment, hash_table_warnings(state, responses));
-    let assessment = Assessment::note("lvsctl ca status");
-    warnings.extend(&assessment, blocked_rotation_warnings(state, responses));
-    for node in &status.nodes {
-        let assessment = Assessment::trouble(format!("lvsctl doctor {}", node.name));
-        for reason in &node.warnings {
-            let topic = Topic::Reported { node: node.name.clone(), reason: reason.clone() };
-            warnings.push_about(&assessment, topic, format!("{}: {reason}", node.name));
-        }
-        let assessment = Assessment::note(format!("lvsctl ipvs list --node {}", node.name));
-        for key in &node.foreign {
-            let line = format!(
-                "{}: IPVS service {key} is not managed by lvsmesh and is left unchanged",
-                node.name
-            );
-            warnings.push_about(&assessment, Topic::Node(node.name.clone()), line);
-        }
-        if node.drift_repaired > 0 {
-            let (name, count, last) = (&node.name, node.drift_repaired, &node.last_drift);
-            let assessment = Assessment::note("lvsctl events");
-            let line = format!(
-                "{name}: {count} external kernel changes reverted since the agent started, last: {last}"
-            );
-            warnings.push_about(&assessment, Topic::Node(name.clone()), line);
-        }
-    }
-    for (id, response) in successful_responses(responses) {
-        let Some(Member { name, .. }) = state.member(id) else { continue };
-        let assessment = Assessment::note(format!("lvsctl doctor {name}"));
-        for note in &response.notes {
-            warnings.push_about(&assessment, Topic::Node(name.clone()), format!("{name}: {note}"));
-        }
-    }
-    let assessment = Assessment::note(ADD_DIRECTOR_COMMAND);
-    warnings.extend(&assessment, only_director_note(state));
-    let assessment = Assessment::note("lvsctl get");
-    for vip in &state.declared_document().vips {
-        let preferred = vip.preference.iter().map(|name| ("preference", name));
-        for (key, name) in preferred.chain(vip.directors.iter().map(|name| ("directors", name))) {
-            let listed_member = state.member_by_name(name);
-            if !listed_member.is_some_and(Member::is_director) {
-                let description = if listed_member.is_some() {
-                    "a node that is not a director"
-                } else {
-                    "an unknown node"
-                };
-                let line = format!("VIP group {}: `{key}` lists {description}: {name}", vip.name);
-                warnings.push(&assessment, line);
-            }
-        }
-    }
-    let is_strict = state.document().fleet.no_quorum == NoQuorum::Strict;
-    let command = if is_strict { "lvsctl fleet set no_quorum=auto" } else { "lvsctl get" };
-    let assessment = Assessment::note(command);
-    warnings.extend(&assessment, no_quorum_policy_warning(state.document(), state, raft));
-    warnings
-}
-
-/// Returns a warning if the document's `no_quorum` policy does not suit the current voters.
-fn no_quorum_policy_warning(
-    document: &Document,
-    state: &State,
-    raft: &RaftStatus,
-) -> Option<String> {
-    let is_voting_director =
-        |member: &&Member| member.is_director() && raft.voters.contains(&member.id);
-    advice_on_voters(
-        document,
-        raft.voters.len(),
-        state.members().filter(is_voting_director).count(),
-    )
-}
-
-/// Returns warnings about CA and lease key rotations that are blocked because members are unreachable or too old.
-fn blocked_rotation_warnings(state: &State, responses: &NodeResponses) -> Vec<String> {
-    let mut lines = Vec::new();
-    let rotation = crate::pki::ca_replacement::rotation_status(state, responses);
-    let awaited = rotation.iter().flat_map(|rotation| &rotation.waits_for);
-    let unreachable_nodes = awaited.filter(|awaited| {
-        let member = state.member_by_name(&awaited.node);
-        member.is_some_and(|member| !matches!(responses.get(&member.id), Some(Ok(_))))
-    });
-    let unreachable_nodes: Vec<_> =
-        unreachable_nodes.map(|awaited| awaited.node.as_str()).collect();
-    if !unreachable_nodes.is_empty() {
-        lines.push(format!(
-            "CA rotation is blocked until {} is back or removed: see `lvsctl ca status`",
-            unreachable_nodes.join(", ")
-        ));
-    }
-    if let Some(removed) =
-        state.departed().last().filter(|_| !state.allows(Feature::LeaseKeyRotation))
-    {
-        lines.push(format!(
-            "removed node {} still knows the lease key: upgrade every node and run `lvsctl upgrade finalize` to rotate it",
-            removed.name
-        ));
-    }
-    lines
-}
-
-/// Returns a warning for each service whose hash table differs between directors, because a failover would remap its
-/// connections.
-fn hash_table_warnings(state: &State, responses: &NodeResponses) -> Vec<String> {
-    let mut digests_by_service = BTreeMap::<&str, Vec<(&str, u64)>>::new();
-    for (id, response) in successful_responses(responses) {
-        let Some(member) = state.member(id) else { continue };
-        for hashed in &response.hashed {
-            digests_by_service
-                .entry(&hashed.service)
-                .or_default()
-                .push((&member.name, hashed.digest));
-        }
-    }
-    let differs = |nodes: &Vec<(&str, u64)>| nodes.iter().any(|(_, digest)| *digest != nodes[0].1);
-    digests_by_service.into_iter()
-        .filter(|(_, nodes)| differs(nodes))
-        .map(|(service, nodes)| {
-            let names: Vec<_> = nodes.into_iter().map(|(name, _)| name).collect();
-            format!("service {service}: the hash tables of {} differ, so a failover would remap its connections", names.join(", "))
-        })
-        .collect()
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ pub(crate) mod connection_slots;
 pub mod dial;
 pub mod incoming_connections;
 pub mod lease_hmac;
+pub mod peer_error;
 pub(crate) mod peer_routes;
 pub(crate) mod plain_http;
 pub mod rate_limit;

@@ -4,46 +4,7 @@
 //! Other code matches text too: `status` and the web UI to merge a node's warnings, `lvsctl` to word its errors, and
 //! the debug bundle to redact audit entries. Search for a sentence before rewording it.
 
-use crate::peer_identity::SECOND_INIT;
 use crate::vrrp::hand_back_requests::{UNDO_TAKE_MESSAGE, YIELD_MESSAGE};
-
-/// Ends the error of a connection to a node whose certificate is from an untrusted CA.
-pub const UNKNOWN_CA: &str = "it has another CA";
-
-/// Why a call failed although the node's machine answers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PeerError<'a> {
-    OtherFleet,
-    OtherNode,
-    /// The node is in another fleet, or its fleet has rotated the CA without the caller.
-    UnknownCa,
-    /// The certificate of the called node has expired.
-    ExpiredCertificate,
-    /// One node does not accept the other as a member, for this reason.
-    Rejected(&'a str),
-    NoAgent,
-}
-
-impl<'a> PeerError<'a> {
-    /// Recognizes the error of a connection, a TLS handshake or a remote agent.
-    #[must_use]
-    pub fn parse(error: &'a str) -> Option<Self> {
-        let has = |parts: &str| parts.split('|').any(|part| error.contains(part));
-        if has(SECOND_INIT) {
-            Some(Self::OtherFleet)
-        } else if has(UNKNOWN_CA) {
-            Some(Self::UnknownCa)
-        } else if has("invalid peer certificate: certificate expired") {
-            Some(Self::ExpiredCertificate)
-        } else if has("has the address of node|answers at that address|is not that of") {
-            Some(Self::OtherNode)
-        } else if has("epoch|was removed from the fleet|not known as a fleet member") {
-            error.rsplit(": ").next().map(Self::Rejected)
-        } else {
-            error.to_lowercase().contains("connection refused").then_some(Self::NoAgent)
-        }
-    }
-}
 
 /// The command in an entry of the audit log, such as `drain rs-1 --service web: new kernel`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

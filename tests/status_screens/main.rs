@@ -2,6 +2,7 @@
 
 mod agreement;
 
+use lvsmesh_agent::transport::peer_error::{PeerError, PeerErrorKind};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::peer_identity::Mismatch;
 use lvsmesh_ctl::{render_node, render_status};
@@ -93,18 +94,20 @@ fn pair_with_one_machine_off() {
 fn machine_that_answers_gets_no_advice_to_repair_the_network() {
     let force = "lvsctl node remove lvs-1 --force";
     let reused = Mismatch::OtherNode { expected: NodeId(1), found: NodeId(3) };
-    let cases: [(String, &[&str]); 8] = [
-        (Mismatch::OtherFleet.to_string(), &["lvs-agent leave", force]),
-        (reused.to_string(), &["another node answers", force]),
-        (Mismatch::Certificate(NodeId(1)).to_string(), &["another node answers", force]),
-        (Mismatch::LaterEpoch(1).to_string(), &["epoch 1", "join --replace"]),
-        (Mismatch::Superseded(0).to_string(), &["epoch 0", "join --replace"]),
-        (Mismatch::Removed(NodeId(2)).to_string(), &["join --replace"]),
-        (Mismatch::Unassigned.to_string(), &["join --replace"]),
-        ("Connection refused (os error 111)".to_owned(), &["start the agent", force]),
+    let message = "Connection refused (os error 111)".to_owned();
+    let refused = PeerError { kind: PeerErrorKind::NoAgent, message };
+    let cases: [(PeerError, &[&str]); 8] = [
+        (Mismatch::OtherFleet.into(), &["lvs-agent leave", force]),
+        (reused.into(), &["another node answers", force]),
+        (Mismatch::Certificate(NodeId(1)).into(), &["another node answers", force]),
+        (Mismatch::LaterEpoch(1).into(), &["epoch 1", "join --replace"]),
+        (Mismatch::Superseded(0).into(), &["epoch 0", "join --replace"]),
+        (Mismatch::Removed(NodeId(2)).into(), &["join --replace"]),
+        (Mismatch::Unassigned.into(), &["join --replace"]),
+        (refused, &["start the agent", force]),
     ];
     for (error, expected) in cases {
-        let screen = screen(&pair_status::one_failing_with(&error), 1);
+        let screen = screen(&pair_status::one_failing_with(error), 1);
         assert!(expected.iter().all(|part| screen.contains(part)), "{screen}");
         assert!(!screen.contains("repair the network"), "{screen}");
     }

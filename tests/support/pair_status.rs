@@ -9,6 +9,7 @@ use std::time::Duration;
 use lvsmesh_agent::fleet::reports::node_status::{NodeError, NodeResponses};
 use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::status::fleet_status;
+use lvsmesh_agent::transport::peer_error::PeerError;
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome};
 use lvsmesh_core::model::{Document, NoQuorum, NodeId, Role, Vip};
 use lvsmesh_core::state::State;
@@ -61,8 +62,8 @@ pub fn one_off() -> StatusResponse {
 
 /// Like [`one_off`], but the status query to `lvs-1` fails with `error`.
 #[must_use]
-pub fn one_failing_with(error: &str) -> StatusResponse {
-    one_unreachable(NodeError::Failed(error.to_owned()))
+pub fn one_failing_with(error: PeerError) -> StatusResponse {
+    one_unreachable(NodeError::Peer(error))
 }
 
 fn one_unreachable(error: NodeError) -> StatusResponse {

@@ -1,4 +1,4 @@
-//! The directors' subnets, and warnings about addresses that do not fit the members' machines.
+//! The directors' subnets, and problems with addresses that do not fit the members' machines.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
-use super::warnings::{Assessment, Topic, Warnings};
+use super::problems::{Problem, Topic};
 use crate::fleet::reports::member_interfaces::{MemberInterfaces, Misplacement};
 use crate::fleet::reports::node_status::{NodeResponses, successful_responses};
 use crate::raft::RaftStatus;
@@ -30,9 +30,9 @@ pub(super) fn director_subnets(members: &MemberInterfaces<'_>) -> Vec<v1::Direct
     subnets.collect()
 }
 
-/// Adds warnings about VIPs on the wrong interface, and real servers at a member's unregistered address.
-pub(super) fn add_document_warnings(
-    warnings: &mut Warnings,
+/// Adds the problems of VIPs on the wrong interface, and real servers at a member's unregistered address.
+pub(super) fn add_document_problems(
+    problems: &mut Vec<Problem>,
     state: &State,
     members: &MemberInterfaces<'_>,
 ) {
@@ -40,19 +40,17 @@ pub(super) fn add_document_warnings(
     for Misplacement { line, command } in
         document.held().flat_map(|it| members.misplacements(document, it))
     {
-        let assessment = Assessment::trouble(command);
-        warnings.push(&assessment, line);
+        problems.push(Problem::trouble(command, line));
     }
     for (name, finding) in members.unregistered_servers(&UnmanagedServers::new(state, document)) {
-        let assessment = Assessment::trouble(format!("lvsctl doctor {name}"));
-        warnings.push(&assessment, finding.what);
+        problems.push(Problem::trouble(format!("lvsctl doctor {name}"), finding.what));
     }
 }
 
-/// Adds a line for each member whose machine lacks a registered address. The address may be translated, so that is
+/// Adds a problem for each member whose machine lacks a registered address. The address may be translated, so that is
 /// only a note unless other nodes confirm that they do not reach this one.
-pub(super) fn add_lost_address_warnings(
-    warnings: &mut Warnings,
+pub(super) fn add_lost_address_problems(
+    problems: &mut Vec<Problem>,
     raft: &RaftStatus,
     responses: &NodeResponses,
     has_quorum: bool,
@@ -69,18 +67,14 @@ pub(super) fn add_lost_address_warnings(
         let line =
             format!("{name} is registered with address {address}, which its machine does not have");
         if *id != raft.id || !is_cut_off || !missing.contains(&grpc.ip()) {
-            let assessment = Assessment::note(format!("lvsctl doctor {name}"));
-            warnings.push_about(&assessment, Topic::Node(name.clone()), line);
+            problems.push(Problem::of_node(Severity::Note, name, line));
             continue;
         }
         let severity = if has_quorum { Severity::Trouble } else { Severity::Outage };
         let findings = lost_address_findings(name, roles, addresses, interfaces);
         let next_step = findings.into_iter().next().map(|it| it.remedy).unwrap_or_default();
-        let assessment = Assessment::new(severity, "lvsctl doctor --local");
-        warnings.push_about(
-            &assessment,
-            Topic::LostAddress { node: name.clone(), next_step },
-            line + ", so no other node reaches it",
-        );
+        let topic = Topic::LostAddress { node: name.clone(), next_step };
+        let line = line + ", so no other node reaches it";
+        problems.push(Problem::new(severity, "lvsctl doctor --local", line).about(topic));
     }
 }

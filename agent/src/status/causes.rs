@@ -1,7 +1,7 @@
-//! Groups the fleet's warnings by their cause.
+//! Groups the fleet's problems by their cause.
 //!
-//! Every warning ends up in exactly one cause: as its description, as a consequence, or as a restatement that is left
-//! out. A warning whose cause is not known becomes a cause itself.
+//! Every problem ends up in exactly one cause: as its description, as a consequence, or as a restatement that is left
+//! out. A problem whose cause is not known becomes a cause itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,6 @@ use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::failover::{Outage, policy};
 use lvsmesh_core::membership::MAX_VOTING_DIRECTORS;
 use lvsmesh_core::model::{NodeId, SetName};
-use lvsmesh_core::released_text::{PeerError, UNKNOWN_CA};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::{DirectorState, Severity, TrackResult};
@@ -17,13 +16,14 @@ use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
 use super::expired_certificates::has_expired_certificate;
+use super::problems::{Problem, Topic};
 use super::summary::{join_names, vips_of};
-use super::warnings::{Topic, Warning};
-use crate::fleet::reports::node_status::{NodeResponses, holds_set, set_ineligibility};
+use crate::fleet::reports::node_status::{NodeError, NodeResponses, holds_set, set_ineligibility};
 use crate::raft::RaftStatus;
+use crate::transport::peer_error::PeerErrorKind;
 
-/// The facts from which causes are derived.
-#[derive(Debug)]
+/// The facts from which problems and their causes are derived.
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Evidence<'a> {
     pub(super) state: &'a State,
     pub(super) raft: &'a RaftStatus,
@@ -33,7 +33,7 @@ pub(super) struct Evidence<'a> {
     pub(super) has_broken_link: bool,
 }
 
-/// Identifies a cause. Warnings with equal roots are reported together.
+/// Identifies a cause. Problems with equal roots are reported together.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Root {
     /// All unreachable voters and directors, because only together they cost the quorum; or one other node.
@@ -48,35 +48,35 @@ enum Root {
     Drained(String),
     /// Any other fault that one node reports, or that several directors report alike.
     Fault { nodes: Vec<String>, reason: String },
-    /// A warning that stands alone.
+    /// A problem that stands alone.
     Line(String),
 }
 
-/// A warning's cause, and the consequence that it adds there, if any.
+/// A problem's cause, and the consequence that it adds there, if any.
 type Attribution = (Root, Option<String>);
 
-/// The warnings that share a root, each with its consequence.
-type Symptoms<'a> = Vec<(&'a Warning, Option<String>)>;
+/// The problems that share a root, each with its consequence.
+type Symptoms<'a> = Vec<(&'a Problem, Option<String>)>;
 
 impl Evidence<'_> {
-    /// Returns the causes of `warnings`, worst first.
-    pub(super) fn causes(&self, warnings: &[Warning]) -> Vec<v1::Cause> {
+    /// Returns the causes of `problems`, worst first.
+    pub(super) fn causes(&self, problems: &[Problem]) -> Vec<v1::Cause> {
         let mut by_root = BTreeMap::<Root, (usize, Symptoms<'_>)>::new();
-        for (position, warning) in warnings.iter().enumerate() {
+        for (position, problem) in problems.iter().enumerate() {
             let (root, consequence) =
-                self.attribute(warning).unwrap_or_else(|| (Root::Line(warning.line.clone()), None));
+                self.attribute(problem).unwrap_or_else(|| (Root::Line(problem.line.clone()), None));
             let (_, symptoms) = by_root.entry(root).or_insert((position, Vec::new()));
-            symptoms.push((warning, consequence));
+            symptoms.push((problem, consequence));
         }
         let mut causes = Vec::new();
         for (root, (position, mut symptoms)) in by_root {
-            symptoms.sort_by_key(|(warning, _)| self.severity(warning));
+            symptoms.sort_by_key(|(problem, _)| self.severity(problem));
             let (severity, position) = match self.is_own_dead_link(&root) {
                 true => (Severity::Outage, None),
                 false => (self.severity(symptoms[0].0), Some(position)),
             };
             let weight = severity.name().to_owned();
-            let is_trial = symptoms.iter().all(|(warning, _)| warning.is_about_trial);
+            let is_trial = symptoms.iter().all(|(problem, _)| problem.is_about_trial);
             let planned =
                 (is_trial || matches!(root, Root::Drained(_))) && severity != Severity::Outage;
             causes.push((
@@ -100,35 +100,40 @@ impl Evidence<'_> {
             })
     }
 
-    /// Whether the document could be the cause of one of the worst `warnings`.
-    pub(super) fn may_be_misconfigured(&self, warnings: &[Warning]) -> bool {
-        let worst = warnings.iter().map(|warning| self.severity(warning)).min();
-        warnings
+    /// Whether the document could be the cause of one of the worst `problems`.
+    pub(super) fn may_be_misconfigured(&self, problems: &[Problem]) -> bool {
+        let worst = problems.iter().map(|problem| self.severity(problem)).min();
+        problems
             .iter()
-            .filter(|warning| Some(self.severity(warning)) == worst)
-            .any(|warning| matches!(self.attribute(warning), None | Some((Root::Fault { .. }, _))))
+            .filter(|problem| Some(self.severity(problem)) == worst)
+            .any(|problem| matches!(self.attribute(problem), None | Some((Root::Fault { .. }, _))))
     }
 
-    fn severity(&self, warning: &Warning) -> Severity {
-        if self.is_held_across_split(warning) { Severity::Trouble } else { warning.severity }
+    fn severity(&self, problem: &Problem) -> Severity {
+        if self.is_held_across_split(problem) { Severity::Trouble } else { problem.severity }
     }
 
-    /// Whether `warning` is about a group that a running but unreachable director advertises. Adverts alone are no
+    /// Whether `problem` is about a group that a running but unreachable director advertises. Adverts alone are no
     /// evidence, because those of a crashed director count for some seconds.
-    fn is_held_across_split(&self, warning: &Warning) -> bool {
-        matches!(warning.topic, Topic::NoHolder { is_advertised: true, .. })
+    fn is_held_across_split(&self, problem: &Problem) -> bool {
+        matches!(problem.topic, Topic::NoHolder { is_advertised: true, .. })
             && self.status.nodes.iter().any(|node| !node.sign_of_life.is_empty())
     }
 
-    /// Returns the cause of `warning`, or `None` if it stands alone.
-    fn attribute(&self, warning: &Warning) -> Option<Attribution> {
-        let whole_line = || Some(warning.line.clone());
-        match &warning.topic {
-            Topic::Other | Topic::LostAddress { .. } | Topic::OtherRouter(_) => None,
+    /// Returns the cause of `problem`, or `None` if it stands alone.
+    fn attribute(&self, problem: &Problem) -> Option<Attribution> {
+        let whole_line = || Some(problem.line.clone());
+        match &problem.topic {
+            Topic::Other
+            | Topic::Advice
+            | Topic::LostAddress { .. }
+            | Topic::OtherRouter { .. } => None,
             Topic::Unreachable(node) | Topic::SignOfLife(node) => {
                 Some((self.unreachable(node)?, None))
             }
-            Topic::Node(node) => Some((self.unreachable(node)?, whole_line())),
+            Topic::Node(_) | Topic::RealServer { .. } => {
+                Some((self.unreachable(problem.topic.node()?)?, whole_line()))
+            }
             Topic::Drained(node) => {
                 let holds = self.node(node)?.director_state() == Some(DirectorState::Holder);
                 let effect = "it still holds VIPs, until another director is ready to take them";
@@ -155,7 +160,7 @@ impl Evidence<'_> {
                 );
                 Some((self.lost_peers()?, Some(effect)))
             }
-            Topic::NoHolder { set, .. } => self.attribute_missing_holder(warning, set),
+            Topic::NoHolder { set, .. } => self.attribute_missing_holder(problem, set),
             Topic::NoLease { holder } => {
                 let effect = format!(
                     "{holder} holds {} without a majority, as no_quorum: {} allows",
@@ -188,7 +193,7 @@ impl Evidence<'_> {
         }
     }
 
-    fn attribute_missing_holder(&self, warning: &Warning, set: &SetName) -> Option<Attribution> {
+    fn attribute_missing_holder(&self, problem: &Problem, set: &SetName) -> Option<Attribution> {
         let lacks_quorum = !self.status.quorum && set.is_default();
         let vips = vips_of(self.state.document(), set);
         let lost = if lacks_quorum { self.lost_peers() } else { self.lost_directors(set) };
@@ -197,7 +202,7 @@ impl Evidence<'_> {
             let root = self.ineligible_director(set).or(link)?;
             return Some((root, Some(format!("{vips} have no holder"))));
         };
-        let effect = if self.is_held_across_split(warning) {
+        let effect = if self.is_held_across_split(problem) {
             format!("a director on the other side advertises {vips}, and probably serves them")
         } else if lacks_quorum && policy(self.state, &self.raft.voters) == Policy::Strict {
             format!(
@@ -324,7 +329,8 @@ impl Evidence<'_> {
         })
     }
 
-    /// Returns the root of the fault that node `name` reports as `reason`.
+    /// Returns the root of the fault that node `name` reports as `reason`. A node's response identifies its faults
+    /// only by their text.
     fn fault(&self, name: &str, reason: &str) -> Root {
         let response = self.response(name);
         let is_reported = |item: &&v1::TrackedItem| {
@@ -371,7 +377,7 @@ impl Evidence<'_> {
                 nodes: nodes.clone(),
                 ..v1::Cause::default()
             },
-            Root::Fault { .. } | Root::Line(_) => return describe_warning(symptoms[0].0),
+            Root::Fault { .. } | Root::Line(_) => return describe_problem(symptoms[0].0),
         };
         for consequence in symptoms.iter().filter_map(|(_, consequence)| consequence.as_ref()) {
             if !cause.consequences.contains(consequence) {
@@ -387,8 +393,8 @@ impl Evidence<'_> {
         let own = &self.status.answered_by;
         let is_own_certificate_expired =
             has_expired_certificate(self.state, self.responses, self.raft.id);
-        for (warning, _) in symptoms {
-            let Topic::Unreachable(name) = &warning.topic else { continue };
+        for (problem, _) in symptoms {
+            let Topic::Unreachable(name) = &problem.topic else { continue };
             let Some(member) = self.state.member_by_name(name) else { continue };
             // No member can then be added or removed without this node, except by force.
             let is_half_of_pair =
@@ -396,38 +402,38 @@ impl Evidence<'_> {
             let force = if is_half_of_pair { " --force" } else { "" };
             let remove = format!("lvsctl node remove {name}{force}");
             let error = self.responses.get(&member.id).and_then(|it| it.as_ref().err());
-            let error = error.map(ToString::to_string).unwrap_or_default();
-            let (problem, step) = match PeerError::parse(&error) {
+            let message = error.map(ToString::to_string).unwrap_or_default();
+            let (diagnosis, step) = match error.and_then(NodeError::kind) {
                 // This node cannot tell which of the two is outside the fleet. Removed voters can have a quorum too.
-                Some(PeerError::UnknownCa) => {
+                Some(PeerErrorKind::UnknownCa) => {
                     details
                         .push(format!("{own} may have been removed, or have missed a CA rotation"));
                     let step = format!(
                         "run lvsctl history on {name}. If it has this fleet's revisions, stop the agent on {own} and \
                          run lvs-agent leave on {own}; if it shows a new fleet, see docs/recovery.md"
                     );
-                    (UNKNOWN_CA, step)
+                    ("it has another CA", step)
                 }
-                Some(PeerError::ExpiredCertificate) if !is_own_certificate_expired => {
+                Some(PeerErrorKind::ExpiredCertificate) if !is_own_certificate_expired => {
                     ("its certificate has expired", renewal_step(name))
                 }
-                Some(PeerError::ExpiredCertificate) => (
+                Some(PeerErrorKind::ExpiredCertificate) => (
                     "the certificates of both nodes have expired",
                     renewal_step(&format!("{own} and {name}")),
                 ),
                 // The peer's TLS alert may be lost when it closes the connection.
                 None if is_own_certificate_expired => {
-                    details.push(error.clone());
+                    details.push(message);
                     ("this node's certificate has expired", renewal_step(own))
                 }
-                Some(PeerError::OtherFleet) => {
+                Some(PeerErrorKind::OtherFleet) => {
                     let detail = format!("{name} can join again only after {remove}");
                     details.extend(is_half_of_pair.then_some(detail));
                     let repair = "stop its agent, run lvs-agent leave, and join it";
                     let step = format!("if lvs-agent init ran on {name} again, {repair}");
                     ("it seems to belong to another fleet", step)
                 }
-                Some(PeerError::OtherNode) => {
+                Some(PeerErrorKind::OtherNode) => {
                     let detail = format!(
                         "{own} may have been removed: first run lvsctl node list on that other node"
                     );
@@ -436,20 +442,20 @@ impl Evidence<'_> {
                         format!("if {name} is gone, run {remove}; if not, restore its address");
                     ("another node answers at its address", step)
                 }
-                Some(PeerError::Rejected(reason)) => {
-                    details.push(reason.to_owned());
+                Some(PeerErrorKind::Rejected) => {
+                    details.push(message);
                     let repair = "stop the agent and run lvs-agent join --replace";
                     ("one node rejects the other", format!("on the rejected node, {repair}"))
                 }
-                known @ (Some(PeerError::NoAgent) | None) => {
+                known @ (Some(PeerErrorKind::NoAgent) | None) => {
                     let step =
                         format!("start the agent on {name}; if it was reimaged, run {remove}");
                     restart_step = restart_step.or(known.and(is_half_of_pair.then_some(step)));
-                    errors.push(warning.line.clone());
+                    errors.push(problem.line.clone());
                     continue;
                 }
             };
-            errors.push(format!("node {name} ({}) is unreachable: {problem}", member.grpc));
+            errors.push(format!("node {name} ({}) is unreachable: {diagnosis}", member.grpc));
             identity_step = identity_step.or(Some(step));
         }
         let running = names
@@ -571,35 +577,35 @@ fn renewal_step(nodes: &str) -> String {
     format!("replace the file of tls.cert on {nodes}; it is reloaded automatically")
 }
 
-fn describe_warning(warning: &Warning) -> v1::Cause {
-    let next_step = if let Topic::LostAddress { next_step, .. } = &warning.topic {
+fn describe_problem(problem: &Problem) -> v1::Cause {
+    let next_step = if let Topic::LostAddress { next_step, .. } = &problem.topic {
         next_step.clone()
-    } else if let Topic::OtherRouter(group) = &warning.topic {
+    } else if let Topic::OtherRouter { group, .. } = &problem.topic {
         format!("if the fleet should serve it, follow docs/migrate.md to `lvsctl vip take {group}`")
     } else {
         String::new()
     };
     v1::Cause {
-        what: warning.line.clone(),
+        what: problem.line.clone(),
         next_step,
-        command: warning.command.clone(),
-        nodes: warning.topic.node().map(str::to_owned).into_iter().collect(),
+        command: problem.command.clone(),
+        nodes: problem.topic.node().map(str::to_owned).into_iter().collect(),
         ..v1::Cause::default()
     }
 }
 
 fn describe_drain(symptoms: &Symptoms<'_>) -> v1::Cause {
-    let drain = symptoms.iter().find(|(warning, _)| matches!(warning.topic, Topic::Drained(_)));
-    describe_warning(drain.unwrap_or(&symptoms[0]).0)
+    let drain = symptoms.iter().find(|(problem, _)| matches!(problem.topic, Topic::Drained(_)));
+    describe_problem(drain.unwrap_or(&symptoms[0]).0)
 }
 
 fn describe_broken_links(symptoms: &Symptoms<'_>) -> v1::Cause {
     let (mut names, mut ports, mut lines) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
-    for (warning, _) in symptoms {
-        let Topic::BrokenLink { nodes, port } = &warning.topic else { continue };
+    for (problem, _) in symptoms {
+        let Topic::BrokenLink { nodes, port } = &problem.topic else { continue };
         names.extend(nodes.iter().cloned());
         ports.insert(port.clone());
-        lines.push(warning.line.clone());
+        lines.push(problem.line.clone());
     }
     let nodes = Vec::from_iter(names);
     let (list, ports) = (join_names(&nodes), join_names(&Vec::from_iter(ports)));

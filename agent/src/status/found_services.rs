@@ -7,7 +7,7 @@ use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 
-use super::warnings::{Assessment, Topic, Warnings};
+use super::problems::{Problem, Topic};
 use crate::fleet::reports::node_status::{NodeResponses, format_service_key, successful_responses};
 
 /// Maximum number of services that a line names, and of changes that are listed for a VIP group.
@@ -130,8 +130,8 @@ fn lost_service(
     Some(format!("{} is served now, but the document has no such service", unlisted.service))
 }
 
-pub(super) fn add_warnings(
-    warnings: &mut Warnings,
+pub(super) fn add_problems(
+    problems: &mut Vec<Problem>,
     status: &v1::StatusResponse,
     responses: &NodeResponses,
 ) {
@@ -147,13 +147,13 @@ pub(super) fn add_warnings(
         if found.len() > MAX_LISTED {
             names.push(format!("and {} more", found.len() - MAX_LISTED));
         }
-        let assessment = Assessment::note(format!("lvsctl ipvs list --node {}", node.name));
+        let command = format!("lvsctl ipvs list --node {}", node.name);
         let line = format!(
             "{}: found IPVS services are left to another VRRP daemon until the takeover: {}",
             node.name,
             names.join(", ")
         );
-        warnings.push_about(&assessment, Topic::Node(node.name.clone()), line);
+        problems.push(Problem::note(command, line).about(Topic::Node(node.name.clone())));
     }
     for vip in &status.vips {
         // A routed group has no master, and a keepalived without VRRP may have the VIP on any interface.
@@ -162,7 +162,8 @@ pub(super) fn add_warnings(
             status.nodes.iter().find(has_table).filter(|_| vip.trial.is_some())
         };
         let Some(node) = master_node(&vip.name, responses).or_else(any_table) else { continue };
-        let assessment = Assessment::trouble(format!("lvsctl ipvs list --node {}", node.name));
+        let trouble =
+            |line| Problem::trouble(format!("lvsctl ipvs list --node {}", node.name), line);
         let missing = found_in(node, &vip.name).filter(|it| !it.exists).take(MAX_LISTED);
         let lines = missing.map(|it| match vip.trial {
             Some(_) => format!("{}: a takeover would add the service", it.service),
@@ -171,15 +172,14 @@ pub(super) fn add_warnings(
                 it.service, node.name
             ),
         });
-        warnings.extend(&assessment, lines);
+        problems.extend(lines.map(trouble));
         let mut changes = found_in(node, &vip.name).flat_map(|found| {
             found.changes.iter().map(|change| format!("{}: a takeover {change}", found.service))
         });
-        warnings.extend(&assessment, changes.by_ref().take(MAX_LISTED));
+        problems.extend(changes.by_ref().take(MAX_LISTED).map(trouble));
         if changes.next().is_some() {
-            let assessment = Assessment::trouble("lvsctl status -o json");
             let line = format!("VIP group {}: a takeover would make more changes", vip.name);
-            warnings.push(&assessment, line);
+            problems.push(Problem::trouble("lvsctl status -o json", line));
         }
     }
 }

@@ -5,13 +5,14 @@ use std::net::SocketAddr;
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::{HistoricalState, State};
-use lvsmesh_proto::internal::status::DirectorState;
+use lvsmesh_proto::internal::status::{DirectorState, Severity};
 use lvsmesh_proto::v1;
 
 use super::causes::Evidence;
+use super::problems::{self, Problem};
+use super::routed_vips;
+use super::services::{add_service_problems, service_status};
 use super::summary::{summarize, vips_of};
-use super::warnings::{Assessment, Warnings};
-use super::{add_service_warnings, routed_vips, service_status};
 use crate::fleet::reports::node_status::{NodeResponses, base_node_status};
 use crate::raft::RaftStatus;
 
@@ -75,18 +76,18 @@ pub(crate) fn past_status(
         real_server.node = owning_member.map(|member| member.name.clone()).unwrap_or_default();
     }
 
-    let mut warnings = Warnings::default();
     let unheld = sets.iter().filter(|set| past.holder_of(set).is_none());
     let lines = unheld.map(|set| format!("no node held {}", vips_of(document, set)));
-    warnings.extend(&Assessment::outage(""), lines);
+    let mut problems = Vec::from_iter(lines.map(|line| Problem::new(Severity::Outage, "", line)));
     let lines = past.silent.iter().map(|name| format!("node {name} was unreachable"));
-    warnings.extend(&Assessment::trouble(""), lines);
-    add_service_warnings(&mut warnings, &views, &facts);
+    problems.extend(lines.map(|line| Problem::trouble("", line)));
+    add_service_problems(&mut problems, &views, &facts);
+    let merged = problems::merge_real_servers(&problems);
     let (raft, responses) = (&RaftStatus::default(), &NodeResponses::new());
     let evidence =
         Evidence { state: &past.state, raft, responses, status: &status, has_broken_link: false };
-    let mut causes = evidence.causes(warnings.with_topics());
-    (status.warnings, status.concerns) = warnings.finish();
+    let mut causes = evidence.causes(&merged);
+    (status.warnings, status.concerns) = (problems::lines(&problems), problems::concerns(&merged));
     // Omit the suggested commands, because they show the current state.
     status.concerns.iter_mut().for_each(|concern| concern.command.clear());
     causes.iter_mut().for_each(|cause| cause.command.clear());

@@ -1,4 +1,4 @@
-//! Status and warnings of routed VIP groups.
+//! Status and problems of routed VIP groups.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 
-use super::warnings::{Assessment, Topic, Warnings};
+use super::problems::Problem;
 use crate::fleet::reports::node_status::{NodeResponses, format_service_key};
 use crate::fleet::reports::route_announcement_status::{director_routes, forwarding_directors};
 
@@ -43,7 +43,7 @@ fn status_from_routes(
     v1::VipStatus {
         name: vip.name.clone(),
         addresses: vip.addresses.iter().map(ToString::to_string).collect(),
-        // Set a holder, because released clients treat a group without one as an outage.
+        // One of the forwarding directors, because an empty holder means that nobody serves the group.
         holder: forwarding_directors(&routes).first().map(|it| it.name.clone()).unwrap_or_default(),
         routed: Some(v1::RoutedStatus {
             directors: routes.into_iter().map(|(_, route)| route).collect(),
@@ -57,10 +57,10 @@ fn status_from_routes(
     }
 }
 
-/// Adds warnings about groups without a route, directors that are not ready, and names in `routed.directors` that are
+/// Adds the problems of groups without a route, directors that are not ready, and names in `routed.directors` that are
 /// not directors.
-pub(super) fn add_warnings(
-    warnings: &mut Warnings,
+pub(super) fn add_problems(
+    problems: &mut Vec<Problem>,
     state: &State,
     facts: &Facts,
     vips: &[v1::VipStatus],
@@ -70,15 +70,14 @@ pub(super) fn add_warnings(
         if let Some(reason) = facts.of_group(name).filter(|it| it.level() > Level::Degraded) {
             let severity =
                 if reason.level() == Level::Down { Severity::Outage } else { Severity::Trouble };
-            let assessment = Assessment::new(severity, "lvsctl vip status");
-            warnings.push(&assessment, format!("VIP group {name}: {reason}"));
+            let line = format!("VIP group {name}: {reason}");
+            problems.push(Problem::new(severity, "lvsctl vip status", line));
         }
-        let assessment = Assessment::trouble("lvsctl vip status");
         for director in directors_without_traffic(&routed.directors) {
             let line = format!(
                 "VIP group {name}: {director} is ready but gets almost no packets; the router may reject its route"
             );
-            warnings.push(&assessment, line);
+            problems.push(Problem::trouble("lvsctl vip status", line));
         }
         for it in routed.directors.iter().filter(|it| !it.drained) {
             let announcement = it.route().map(|route| route.effective());
@@ -95,14 +94,10 @@ pub(super) fn add_warnings(
         }
     }
     for ([director, announcement, reason], groups) in unready {
-        let assessment = Assessment::trouble(format!("lvsctl doctor {director}"));
-        let line = format!(
-            "VIP group {}: the route of {director} is {announcement}: {reason}",
-            groups.join(", ")
-        );
-        warnings.push_about(&assessment, Topic::Node(director.to_owned()), line);
+        let groups = groups.join(", ");
+        let line = format!("VIP group {groups}: the route of {director} is {announcement}");
+        problems.push(Problem::of_node(Severity::Trouble, director, line).quoting(reason));
     }
-    let assessment = Assessment::trouble("lvsctl get");
     for vip in state.document().routed() {
         let unknown_directors = vip
             .routed
@@ -114,7 +109,7 @@ pub(super) fn add_warnings(
                 "VIP group {}: `routed.directors` names {name}, which is not a director of the fleet",
                 vip.name
             );
-            warnings.push(&assessment, line);
+            problems.push(Problem::trouble("lvsctl get", line));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Status and warnings of services and their real servers.
+//! Status and problems of services and their real servers.
 
 use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
 use lvsmesh_core::model::PoolIndex;
@@ -7,7 +7,7 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::{RealServerState, Severity};
 use lvsmesh_proto::v1;
 
-use super::warnings::{Assessment, Warnings};
+use super::problems::{Problem, RealServerFault, Topic, TrafficEffect};
 use crate::fleet::reports::fleet_service_health::health_checker_status;
 use crate::fleet::reports::node_status::{NodeResponses, format_service_key};
 use crate::raft::RaftStatus;
@@ -49,8 +49,7 @@ pub(super) fn count_unchecked_real_servers(
 ) -> u32 {
     let checker = health_checker_status(responses);
     let has_checks = pools.get(&view.pool).is_some_and(|pool| !pool.checks.is_empty());
-    // An agent before 0.2.0 does not report its health check progress.
-    if !has_checks || checker.is_some_and(|it| it.level < 4) {
+    if !has_checks {
         return 0;
     }
     // Raft's index also counts membership changes and empty entries, which do not advance the state's.
@@ -92,15 +91,15 @@ fn real_server_statuses(
     views.iter().map(status).collect()
 }
 
-/// Adds warnings about services and real servers that get no traffic.
-pub(super) fn add_service_warnings(
-    warnings: &mut Warnings,
+/// Adds the problems of services and real servers that get no traffic.
+pub(super) fn add_service_problems(
+    problems: &mut Vec<Problem>,
     services: &[ServiceView],
     facts: &Facts,
 ) {
     for view in services {
         let is_on_trial = facts.trials.contains_key(&view.vip);
-        // VIP groups, real servers and health checks have their own warnings.
+        // VIP groups, real servers and health checks have problems of their own.
         let is_service_reason = |it: &&Reason| {
             !it.is_about_vip()
                 && !matches!(
@@ -115,34 +114,58 @@ pub(super) fn add_service_warnings(
                 if reason.level() == Level::Down { Severity::Outage } else { Severity::Trouble };
             let verb = if matches!(reason, Reason::Path(_)) { "probe" } else { "explain" };
             let command = format!("lvsctl {verb} {}", view.name);
-            let assessment = Assessment::new(weight, command).about_trial(is_on_trial);
-            warnings.push(&assessment, reason.describe_for_service(&view.name));
+            let line = reason.describe_for_service(&view.name);
+            problems.push(Problem::new(weight, command, line).about_trial(is_on_trial));
         }
-        warnings.add_real_server_warnings(&view.name, is_on_trial, view.real_servers.iter());
-        add_spare_family_note(warnings, view, is_on_trial);
+        let servers =
+            view.real_servers.iter().filter_map(|it| real_server_problem(view, it, false));
+        problems
+            .extend(servers.chain(spare_family_note(view)).map(|it| it.about_trial(is_on_trial)));
     }
     for view in services {
         let is_on_trial = facts.trials.contains_key(&view.vip);
-        warnings.add_real_server_warnings(
-            &view.name,
-            is_on_trial,
-            view.sorry.iter().flat_map(|sorry| &sorry.real_servers),
-        );
+        let servers = sorry_servers(view).filter_map(|it| real_server_problem(view, it, true));
+        problems.extend(servers.map(|it| it.about_trial(is_on_trial)));
     }
 }
 
-fn add_spare_family_note(warnings: &mut Warnings, view: &ServiceView, is_on_trial: bool) {
-    let sorry_servers = view.sorry.iter().flat_map(|sorry| &sorry.real_servers);
-    if let Some(unused) =
-        view.real_servers.iter().chain(sorry_servers).find(|it| it.is_spare_family)
-    {
-        let family = if unused.address.is_ipv6() { "IPv6" } else { "IPv4" };
-        let command = format!("lvsctl explain {}", view.name);
-        let assessment = Assessment::note(command).about_trial(is_on_trial);
-        let line = format!(
-            "service {} has no {family} VIP, so its discovered {family} real servers get no traffic",
-            view.name
-        );
-        warnings.push(&assessment, line);
+fn sorry_servers(view: &ServiceView) -> impl Iterator<Item = &RealServerView> {
+    view.sorry.iter().flat_map(|sorry| &sorry.real_servers)
+}
+
+/// Example: `real server 192.168.3.102:80 (lvs-2) gets no traffic: VIP 192.168.3.100 is not on lo`
+fn real_server_problem(
+    service: &ServiceView,
+    server: &RealServerView,
+    is_sorry_server: bool,
+) -> Option<Problem> {
+    // No problem if an operator intends this state, or the real server has just recovered. Its own status line shows
+    // that.
+    if server.meant || (server.serving && !server.failing && !server.suspect) {
+        return None;
     }
+    let (address, node, reason) = (server.address, server.node.clone(), server.reason.as_deref()?);
+    let prefix = node.as_ref().map(|node| format!("{node}: ")).unwrap_or_default();
+    let reason = reason.strip_prefix(&prefix).unwrap_or(reason).to_owned();
+    let effect = match (server.serving, server.weight) {
+        (true, 0) => TrafficEffect::NoNewConnections,
+        (true, _) => TrafficEffect::KeptInService,
+        (false, _) => TrafficEffect::NoTraffic,
+    };
+    let name = node.as_ref().map(|node| format!(" ({node})")).unwrap_or_default();
+    let line = format!("real server {address}{name} gets {} {reason}", effect.phrase());
+    let command = format!("lvsctl explain {} {address}", service.name);
+    let fault = RealServerFault { service: service.name.clone(), is_sorry_server, effect, reason };
+    Some(Problem::trouble(command, line).about(Topic::RealServer { node, fault }))
+}
+
+fn spare_family_note(view: &ServiceView) -> Option<Problem> {
+    let unused =
+        view.real_servers.iter().chain(sorry_servers(view)).find(|it| it.is_spare_family)?;
+    let family = if unused.address.is_ipv6() { "IPv6" } else { "IPv4" };
+    let line = format!(
+        "service {} has no {family} VIP, so its discovered {family} real servers get no traffic",
+        view.name
+    );
+    Some(Problem::note(format!("lvsctl explain {}", view.name), line))
 }

@@ -2,7 +2,6 @@
 
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1::NodeStatus;
@@ -17,11 +16,6 @@ fn remaining_voter<'a>(state: &'a State, raft: &RaftStatus, director: &Member) -
     let survivor = state.member(*others.next()?)?;
     (others.next().is_none() && director.is_director() && survivor.is_director())
         .then_some(survivor.name.as_str())
-}
-
-/// Whether the answering node would accept `lvsctl node down` for `partner`, if that node is silent.
-pub(super) fn may_declare_down(state: &State, raft: &RaftStatus, partner: NodeId) -> bool {
-    state.allows(Feature::NodeDown) && raft.survivor().obstacle(partner).is_none()
 }
 
 /// Returns the fault of a director that has found that its partner has led alone too.

@@ -9,10 +9,9 @@ use std::net::SocketAddr;
 use lvsmesh_core::command::SourceStatus;
 use lvsmesh_core::command::{Command, Discovered, Drain, HealthChange, Place, Readiness};
 use lvsmesh_core::health_probes::Differing;
-use lvsmesh_core::model::PoolSource;
 use lvsmesh_core::model::{Check, CheckKind, Discovery, FileSource, NoQuorum, RealServer};
+use lvsmesh_core::model::{Document, PoolSource};
 
-use lvsmesh_core::state::Parts;
 use lvsmesh_proto::v1::StatusResponse;
 
 use lvsmesh_core::health_probes::HealthView;
@@ -353,35 +352,13 @@ fn node_identity_comes_from_replicated_state_not_from_response() {
 }
 
 #[test]
-fn unrotated_lease_key_warning_names_the_removed_node() {
-    let mut fleet = TestFleet::new();
-    fleet.state = State::from_parts(Parts { version: 2, ..fleet.state.parts() }).unwrap();
-    let mut responses = healthy_responses(&fleet);
-    let key_warnings = |fleet: &TestFleet, responses: &NodeResponses| {
-        let key_warnings = build_status(fleet, responses).warnings.into_iter();
-        key_warnings.filter(|line| line.contains("lease key")).collect::<Vec<_>>()
-    };
-    assert_eq!(key_warnings(&fleet, &responses), [""; 0], "nobody has left");
-    fleet.apply_command(Command::Remove { name: "web-1".into(), vacates: false });
-    responses.remove(&WEB_1);
-    assert_eq!(
-        key_warnings(&fleet, &responses),
-        [
-            "removed node web-1 still knows the lease key: upgrade every node and run `lvsctl upgrade finalize` to rotate it"
-        ]
-    );
-    fleet.apply_command(Command::Finalize { level: 4 });
-    assert_eq!(key_warnings(&fleet, &responses), [""; 0], "it is replaced in a moment");
-}
-
-#[test]
 fn no_checks_are_pending_when_state_lags_only_by_a_membership_entry() {
     let mut checked = reference_document();
     checked.pools[0].checks = vec![Check::new(CheckKind::Tcp)];
     let fleet = TestFleet::without_readiness(checked);
     let (mut responses, newest) = (healthy_responses(&fleet), fleet.state.applied() + 1);
     edit_response(&mut responses, LVS_1, |holder| {
-        (holder.level, holder.applied) = (lvsmesh_core::version::LEVEL, newest);
+        holder.applied = newest;
         holder.checks.get_or_insert_default().revision = fleet.state.revision();
     });
     let pending = |applied: u64| {
@@ -405,7 +382,7 @@ fn holder_can_stop_unless_the_standby_awaits_an_advert_that_the_holder_sends() {
         build_status(&fleet, responses).nodes[0].stop_outage.clone().unwrap()
     };
     let mut responses = healthy_responses(&fleet);
-    assert_eq!(stop_outage(&responses), "", "an older agent reports nothing that it awaits");
+    assert_eq!(stop_outage(&responses), "", "the standby awaits nothing");
     edit_response(&mut responses, LVS_2, |it| it.awaiting_first_advert = vec![group.clone()]);
     assert_eq!(stop_outage(&responses), "", "the holder has not claimed the group");
     edit_response(&mut responses, LVS_1, |it| it.claimed_groups = vec![group.clone()]);

@@ -1,13 +1,14 @@
-//! The status of VIP groups on trial, and warnings about them.
+//! The status of VIP groups on trial, and their problems.
 
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
+use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 
+use super::problems::Problem;
 use super::summary::join_names;
 use super::takeover::takeover_obstacle;
-use super::warnings::{Assessment, Topic, Warnings};
 use crate::fleet::reports::node_status::{NodeResponses, successful_responses};
 use crate::fleet::reports::trial_groups::assess_trial;
 use crate::fleet::sets::set_holders::external_priority;
@@ -20,16 +21,16 @@ pub(super) fn group_status(state: &State, vip: &Vip, responses: &NodeResponses) 
         failover_set: vip.failover_set.as_str().to_owned(),
         external_priority: external_priority(vip, responses).unwrap_or(0),
         takeover_obstacle: takeover_obstacle(state, vip, responses).filter(|_| !vip.is_routed()),
-        // An older client then reports that the group is left to another router.
+        // The fleet leaves the group to the program that serves it.
         silent: problem.is_none(),
         trial: Some(trial),
         ..v1::VipStatus::default()
     }
 }
 
-/// Adds warnings about groups on trial that are not served by exactly one machine, or that a director could not hold.
-pub(super) fn add_warnings(
-    warnings: &mut Warnings,
+/// Adds the problems of groups on trial that are not served by exactly one machine, or that a director could not hold.
+pub(super) fn add_problems(
+    problems: &mut Vec<Problem>,
     state: &State,
     responses: &NodeResponses,
     facts: &Facts,
@@ -37,33 +38,34 @@ pub(super) fn add_warnings(
 ) {
     for (name, trial) in vips.iter().filter_map(|vip| Some((&vip.name, vip.trial.as_ref()?))) {
         if let Some(reason) = facts.of_group(name) {
-            let assessment = match reason.level() {
-                Level::Down => Assessment::outage(format!(
-                    "start keepalived, or end the trial: lvsctl vip set {name} trial=false"
-                )),
+            let (severity, command) = match reason.level() {
+                Level::Down => (
+                    Severity::Outage,
+                    format!(
+                        "start keepalived, or end the trial: lvsctl vip set {name} trial=false"
+                    ),
+                ),
                 Level::Serving | Level::Degraded | Level::Unknown => {
-                    Assessment::trouble("lvsctl vip status")
+                    (Severity::Trouble, "lvsctl vip status".to_owned())
                 }
             };
             let line = format!("VIP group {name} is on trial: {reason}");
-            warnings.push(&assessment.about_trial(true), line);
+            problems.push(Problem::new(severity, command, line).about_trial(true));
         }
         if trial.served_by.len() > 1 {
-            let assessment = Assessment::trouble("journalctl -u keepalived  # on each of them");
+            let command = "journalctl -u keepalived  # on each of them";
             let machines = join_names(&trial.served_by);
             let line = format!("VIP group {name} is on trial, and {machines} each serve it");
-            warnings.push(&assessment.about_trial(true), line);
+            problems.push(Problem::trouble(command, line).about_trial(true));
         }
         for (id, response) in successful_responses(responses) {
             let obstacle = response.trials.get(name).map(|it| &it.obstacle);
             let Some((director, obstacle)) = state.member(id).zip(obstacle) else { continue };
             if !obstacle.is_empty() {
                 let director = &director.name;
-                let assessment = Assessment::trouble(format!("lvsctl doctor {director}"));
                 let effect = format!("{director} could not hold VIP group {name} after its trial");
-                let line = format!("{effect}: {obstacle}");
-                let topic = Topic::fault(director, obstacle, effect);
-                warnings.push_about(&assessment.about_trial(true), topic, line);
+                let problem = Problem::of_fault(Severity::Trouble, director, obstacle, effect);
+                problems.push(problem.about_trial(true));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The status of each VIP group, and warnings about missing or surplus holders.
+//! The status of each VIP group, and the problems of missing or surplus holders.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +12,10 @@ use lvsmesh_proto::internal::status::{LEASE_AUTHORITY, Severity};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
+use super::problems::{Problem, Topic};
 use super::routed_vips;
 use super::summary::join_names;
 use super::takeover::takeover_obstacle;
-use super::warnings::{Assessment, Topic, Warnings};
 use crate::fleet::reports::node_status::{NodeResponses, successful_responses};
 use crate::fleet::sets::held_sets::sets_without_voter;
 use crate::fleet::sets::set_holders::{
@@ -154,10 +154,10 @@ fn awaited_release(
         .then(|| (None, format!("{awaited} the previous holder, which still advertises the group")))
 }
 
-/// Adds warnings about groups that have no holder, no lease, or an address on another node, and about split sets.
+/// Adds the problems of groups that have no holder, no lease, or an address on another node, and of split sets.
 /// `statuses` is the result of [`statuses`].
-pub(super) fn add_holder_warnings(
-    warnings: &mut Warnings,
+pub(super) fn add_holder_problems(
+    problems: &mut Vec<Problem>,
     state: &State,
     responses: &NodeResponses,
     facts: &Facts,
@@ -169,31 +169,28 @@ pub(super) fn add_holder_warnings(
     {
         let name = &vip.name;
         if let Some((node, reason)) = awaited_release(state, vip, responses) {
-            let command = node.as_ref().map_or_else(
-                || "lvsctl doctor --all".to_owned(),
-                |it| format!("lvsctl doctor {it}"),
-            );
-            let assessment = Assessment::trouble(command);
-            warnings.push_about(
-                &assessment,
-                node.map_or(Topic::Other, Topic::Node),
-                format!("VIP group {name}: {reason}"),
-            );
+            let line = format!("VIP group {name}: {reason}");
+            problems.push(match node {
+                Some(node) => Problem::of_node(Severity::Trouble, &node, line),
+                None => Problem::trouble("lvsctl doctor --all", line),
+            });
             continue;
         }
         let (has_no_holder, reason) = (status.holder.is_empty(), facts.of_group(name));
         let yields = reason == Some(Reason::ForeignMaster);
         let weight = if has_no_holder && !yields { Severity::Outage } else { Severity::Trouble };
-        let assessment = Assessment::new(weight, "lvsctl vip status");
+        let mut add = |topic, line| {
+            problems.push(Problem::new(weight, "lvsctl vip status", line).about(topic));
+        };
         let set = &vip.failover_set;
         if !has_no_holder && status.silent && is_left_to_other_router(vip, responses) {
             let line = format!("VIP group {name} is left to another VRRP router");
-            warnings.push_cause_only(&assessment, Topic::OtherRouter(name.clone()), line);
+            add(Topic::OtherRouter { group: name.clone(), has_holder: true }, line);
         }
         if yields {
             let line =
                 format!("VIP group {name} has no holder, because another VRRP router is master");
-            warnings.push_about(&assessment, Topic::OtherRouter(name.clone()), line);
+            add(Topic::OtherRouter { group: name.clone(), has_holder: false }, line);
         } else if has_no_holder {
             let is_unknown = reason == Some(Reason::HolderUnknown);
             let is_advertised = is_unknown
@@ -206,26 +203,22 @@ pub(super) fn add_holder_warnings(
                 () => "",
             };
             let line = format!("VIP group {name} has no holder{detail}");
-            let topic = Topic::NoHolder { set: set.clone(), is_advertised };
-            warnings.push_about(&assessment, topic, line);
+            add(Topic::NoHolder { set: set.clone(), is_advertised }, line);
         } else if set.is_default() && !status.has_lease() {
             let line = format!(
                 "DEGRADED: {} holds VIP group {name} without a lease, as allowed by `no_quorum: {}`",
                 status.holder,
                 state.document().fleet.no_quorum.name()
             );
-            let topic = Topic::NoLease { holder: status.holder.clone() };
-            warnings.push_about(&assessment, topic, line);
+            add(Topic::NoLease { holder: status.holder.clone() }, line);
         }
         for node in &status.also_on {
-            let topic = Topic::AlsoOn { group: name.clone(), node: node.clone() };
             let line = format!(
                 "VIP group {name}: one of its addresses is also configured on {node}, which is not the holder"
             );
-            warnings.push_about(&assessment, topic, line);
+            add(Topic::AlsoOn { group: name.clone(), node: node.clone() }, line);
         }
     }
-    let assessment = Assessment::trouble("lvsctl vip status");
     for set in state.document().named_sets() {
         let groups =
             statuses.iter().filter(|it| it.failover_set == set.as_str() && it.trial.is_none());
@@ -234,7 +227,7 @@ pub(super) fn add_holder_warnings(
             let holders = join_names(&Vec::from_iter(holders));
             let line =
                 format!("failover set {set} is split: {holders} each hold some of its VIP groups");
-            warnings.push(&assessment, line);
+            problems.push(Problem::trouble("lvsctl vip status", line));
         }
     }
 }

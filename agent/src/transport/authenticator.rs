@@ -16,6 +16,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 use tower::{BoxError, Service, ServiceExt as _};
 
+use super::peer_error::{PeerError, PeerErrorKind};
 use super::routed_channel::RoutedChannel;
 use crate::tls::peer_identity::{Peer, PeerKind, node_certificate};
 
@@ -57,13 +58,17 @@ impl Authenticator {
         der: &[u8],
     ) -> Result<(), BoxError> {
         let (view, peer) = (self.fleet_view(), Peer::from_der(der)?);
+        let other_node = |message| PeerError { kind: PeerErrorKind::OtherNode, message }.into();
         if peer.kind != PeerKind::Node || peer.fleet != view.state.fleet() {
-            return Err(format!("{peer} of fleet `{}` answers at that address", peer.fleet).into());
+            return Err(other_node(format!(
+                "{peer} of fleet `{}` answers at that address",
+                peer.fleet
+            )));
         }
         let identified = view.identify_node(expected, Some(&node_certificate(&peer, der)));
-        identified
-            .map(drop)
-            .map_err(|mismatch| format!("{peer} answers at that address, but {mismatch}").into())
+        identified.map(drop).map_err(|mismatch| {
+            other_node(format!("{peer} answers at that address, but {mismatch}"))
+        })
     }
 }
 
@@ -161,7 +166,8 @@ impl Service<Request<Body>> for PeerChannel {
                     &authenticator.fleet_view(),
                     expected,
                     &read_claimed_identity(response.headers()),
-                )?;
+                )
+                .map_err(PeerError::from)?;
             }
             Ok(response)
         })

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use lvsmesh_core::peer_paths::VerifiedSpare;
-use lvsmesh_core::released_text::UNKNOWN_CA;
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
 use tokio::net::TcpStream;
@@ -18,6 +17,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
 use super::authenticator::{Authenticator, Callee, PeerChannel};
+use super::peer_error::{PeerError, PeerErrorKind};
 use super::peer_routes::{ANY_INCARNATION, PeerRoutes, Route, route_closed_error};
 use super::routed_channel::RoutedChannel;
 use crate::tls::credentials::{Credentials, SERVER_NAME};
@@ -161,7 +161,7 @@ impl Connector {
                 let connected = connected.ok_or_else(route_closed_error)?;
                 let wrap = |stream| TokioIo::new(route.bind(stream));
                 let Some(authenticator) = authenticator else { return connected.map(wrap) };
-                let stream = connected.map_err(add_untrusted_ca_hint)?;
+                let stream = connected.map_err(classify_handshake_error)?;
                 let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
                 authenticator
                     .check_server(node, leaf.map_or(&[], |leaf| leaf))
@@ -173,20 +173,35 @@ impl Connector {
     }
 }
 
-fn add_untrusted_ca_hint(error: io::Error) -> io::Error {
-    if !is_untrusted_ca_error(&error) {
-        return error;
-    }
-    io::Error::other(format!("{error}; {UNKNOWN_CA}"))
+/// Replaces an error about the peer's certificate with a [`PeerError`].
+fn classify_handshake_error(error: io::Error) -> io::Error {
+    let (kind, message) = match certificate_error(&error) {
+        Some(CertificateError::ExpiredContext { .. }) => {
+            (PeerErrorKind::ExpiredCertificate, error.to_string())
+        }
+        _ if is_untrusted_ca_error(&error) => {
+            (PeerErrorKind::UnknownCa, format!("{error}; it has another CA"))
+        }
+        _ => return error,
+    };
+    io::Error::other(PeerError { kind, message })
+}
+
+fn certificate_error(error: &io::Error) -> Option<&CertificateError> {
+    let rustls::Error::InvalidCertificate(reason) = error.get_ref()?.downcast_ref()? else {
+        return None;
+    };
+    Some(reason)
 }
 
 /// Whether the connection failed because the peer's certificate is from an untrusted CA.
 #[must_use]
 pub fn is_untrusted_ca_error(error: &io::Error) -> bool {
-    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     // All CAs of a fleet have the same name, so another CA of this fleet causes a bad signature.
-    let untrusted_ca_errors = [CertificateError::UnknownIssuer, CertificateError::BadSignature];
-    matches!(cause, Some(rustls::Error::InvalidCertificate(reason)) if untrusted_ca_errors.contains(reason))
+    matches!(
+        certificate_error(error),
+        Some(CertificateError::UnknownIssuer | CertificateError::BadSignature)
+    )
 }
 
 /// Opens a TLS connection directly, so that the caller can inspect the error. `step_timeout` applies to TCP and TLS

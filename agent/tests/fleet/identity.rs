@@ -10,6 +10,12 @@ fn has_warning_with(status: &StatusResponse, parts: &[&str]) -> bool {
     status.warnings.iter().any(|line| parts.iter().all(|part| line.contains(part)))
 }
 
+/// Whether the description or a consequence of a cause contains `text`.
+fn has_cause_with(status: &StatusResponse, text: &str) -> bool {
+    let causes = status.summary.iter().flat_map(|summary| &summary.causes);
+    causes.flat_map(|it| it.consequences.iter().chain([&it.what])).any(|line| line.contains(text))
+}
+
 /// Joins with a token if the fleet needs one, and starts the agent. Returns what `join` printed.
 async fn join_and_start(agent: &mut Agent, role: &str, via: &Agent) -> String {
     via.wait_for_status("a leader", |status| status.quorum).await;
@@ -60,6 +66,8 @@ async fn assert_second_init_creates_separate_fleet(fleet: Fleet) {
     let cause = ["node n1", "another fleet", "lvs-agent init", "lvs-agent leave"];
     let status =
         n2.wait_for_status("the cause is named", |status| has_warning_with(status, &cause)).await;
+    let diagnoses = ["unreachable: it has another CA", "it seems to belong to another fleet"];
+    assert!(diagnoses.iter().any(|it| has_cause_with(&status, it)), "{status:?}");
     assert_eq!((node_revisions(&status), status.nodes[0].reachable), (vec![0, 1, 1], false));
     assert_eq!(
         n2.control().apply(apply_request(2, Some(1))).await.unwrap().into_inner().revision,
@@ -90,8 +98,11 @@ async fn real_server_is_rejected_when_it_claims_a_later_fleet_epoch() {
     let path = n3.data_path("identity.toml");
     std::fs::write(&path, std::fs::read_to_string(&path).unwrap() + "epoch = 1\n").unwrap();
     n3.start().await;
-    n1.wait_for_status("it is rejected", |status| has_warning_with(status, &["node n3", "epoch"]))
-        .await;
+    n1.wait_for_status("it is rejected", |status| {
+        has_warning_with(status, &["node n3", "epoch"])
+            && has_cause_with(status, "one node rejects the other")
+    })
+    .await;
     n1.control().remove_node(RemoveNodeRequest { name: "n3".into() }).await.unwrap();
     n3.wait_for_status("it is told", |status| {
         has_warning_with(status, &["n3 is not a fleet member (removed)"])
@@ -118,6 +129,7 @@ async fn dead_node_stays_unreachable_when_its_address_is_reused() {
             assert!(printed.contains(&format!("node {old} has the same address")), "{printed}");
             n1.wait_for_status("only the new node answers", |status| {
                 has_warning_with(status, &[&format!("node {old} ("), "is unreachable", "address"])
+                    && has_cause_with(status, "another node answers at its address")
                     && node_revisions(status)[index..] == [0, 1]
             })
             .await;

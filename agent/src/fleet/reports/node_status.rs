@@ -19,14 +19,27 @@ use tokio::task::JoinSet;
 use crate::fleet::handle::FleetHandle;
 use crate::raft::RaftStatus;
 use crate::transport::channels::one_line;
+use crate::transport::peer_error::{PeerError, PeerErrorKind};
 
 /// Why a node's status is not available.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeError {
+    #[error(transparent)]
+    Peer(PeerError),
     #[error("{0}")]
     Failed(String),
     #[error("no response within {} ms", .0.as_millis())]
     Timeout(Duration),
+}
+
+impl NodeError {
+    /// Returns what the failure shows about the machine at the node's address, if anything.
+    pub(crate) const fn kind(&self) -> Option<PeerErrorKind> {
+        match self {
+            Self::Peer(error) => Some(error.kind),
+            Self::Failed(_) | Self::Timeout(_) => None,
+        }
+    }
 }
 
 /// Each queried member's status response, or why the query failed.
@@ -176,7 +189,8 @@ impl FleetHandle {
         let mut peer = self.channels.peer_client(member);
         match tokio::time::timeout(self.timeouts.answer, peer.self_(SelfRequest {})).await {
             Ok(Ok(response)) => check_responder(member, response.into_inner()),
-            Ok(Err(status)) => Err(NodeError::Failed(one_line(&status))),
+            Ok(Err(status)) => Err(PeerError::from_status(&status, self.identity.id)
+                .map_or_else(|| NodeError::Failed(one_line(&status)), NodeError::Peer)),
             Err(_) => Err(NodeError::Timeout(self.timeouts.answer)),
         }
     }
@@ -193,7 +207,7 @@ pub(super) fn check_responder(
     if found == expected {
         Ok(response)
     } else {
-        Err(NodeError::Failed(Mismatch::OtherNode { expected, found }.to_string()))
+        Err(NodeError::Peer(Mismatch::OtherNode { expected, found }.into()))
     }
 }
 
@@ -245,4 +259,54 @@ pub(crate) fn format_service_key(key: &ServiceKey) -> String {
 pub(crate) fn format_listen_address(address: &ListenAddress) -> String {
     let ListenAddress { protocol, at } = *address;
     format_service_key(&ServiceKey::Address { protocol, address: at.ip(), port: at.port() })
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpSocket;
+    use tonic::Status;
+
+    use super::*;
+    use crate::fixtures::{LVS_1, LVS_2};
+    use crate::fleet::calls::call_error::CallError;
+    use crate::transport::channels::Channels;
+    use crate::transport::dial::Connector;
+
+    #[test]
+    fn mismatch_is_the_same_error_whichever_node_detects_it() {
+        for mismatch in [
+            Mismatch::OtherFleet,
+            Mismatch::OtherNode { expected: LVS_2, found: NodeId(9) },
+            Mismatch::Certificate(LVS_1),
+            Mismatch::Removed(LVS_1),
+            Mismatch::Unassigned,
+            Mismatch::Superseded(0),
+            Mismatch::LaterEpoch(2),
+        ] {
+            let local = Status::from_error(Box::new(PeerError::from(mismatch)));
+            for status in [local, CallError::from(mismatch).into()] {
+                assert_eq!(PeerError::from_status(&status, LVS_1), Some(mismatch.into()));
+            }
+        }
+    }
+
+    #[test]
+    fn other_errors_are_not_classified_by_their_text() {
+        let quoting = Status::permission_denied(Mismatch::OtherFleet.to_string());
+        for status in [quoting, Status::internal("connection refused"), CallError::Stopping.into()]
+        {
+            assert_eq!(PeerError::from_status(&status, LVS_1), None);
+        }
+    }
+
+    #[tokio::test]
+    async fn closed_port_means_that_no_agent_runs() {
+        let not_listening = TcpSocket::new_v4().unwrap();
+        not_listening.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let mut peer =
+            Channels::new(Connector::new(None)).peer(not_listening.local_addr().unwrap());
+        let status = peer.self_(SelfRequest {}).await.unwrap_err();
+        let kind = PeerError::from_status(&status, LVS_1).map(|error| error.kind);
+        assert_eq!(kind, Some(PeerErrorKind::NoAgent), "{status:?}");
+    }
 }

@@ -1,10 +1,11 @@
 //! Tests of the summary, its causes, and the directors' states.
 
 use lvsmesh_core::events::Fact;
-use lvsmesh_core::service_health::{Holder, Holding};
+use lvsmesh_core::service_health::{Facts, Holder, Holding};
 use lvsmesh_proto::internal::v1::Links;
 
 use super::*;
+use crate::transport::peer_error::{PeerError, PeerErrorKind};
 
 fn summary(status: &StatusResponse) -> &v1::Summary {
     status.summary.as_ref().unwrap()
@@ -26,7 +27,8 @@ pub(super) fn states(status: &StatusResponse) -> Vec<&str> {
 }
 
 pub(super) fn refused() -> Result<SelfResponse, NodeError> {
-    Err(NodeError::Failed("connection refused".into()))
+    let message = "connection refused".to_owned();
+    Err(NodeError::Peer(PeerError { kind: PeerErrorKind::NoAgent, message }))
 }
 
 #[test]
