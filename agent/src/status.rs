@@ -135,8 +135,9 @@ fn fleet_status_at(
     found_services::set_takeover_risks(&mut status, &services, responses);
     director_states::set_states(&mut status, state, responses);
     let has_broken_link = !impact.broken_links().is_empty();
-    let evidence = Evidence { state, raft, responses, status: &status, has_broken_link };
-    let problems = collect::collect_problems(evidence, &services, &facts, &impact);
+    let evidence =
+        Evidence { state, raft, responses, facts: &facts, status: &status, has_broken_link };
+    let problems = collect::collect_problems(evidence, &services, &impact);
     let merged = problems::merge_real_servers(&problems);
     let causes = evidence.causes(&merged);
     let mut summary = summary::summarize(&status, state.declared_document(), &facts, causes);

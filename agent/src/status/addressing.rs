@@ -9,10 +9,10 @@ use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
+use super::causes::Evidence;
 use super::problems::{Problem, Topic};
 use crate::fleet::reports::member_interfaces::{MemberInterfaces, Misplacement};
-use crate::fleet::reports::node_status::{NodeResponses, successful_responses};
-use crate::raft::RaftStatus;
+use crate::fleet::reports::node_status::successful_responses;
 
 pub(super) fn director_subnets(members: &MemberInterfaces<'_>) -> Vec<v1::DirectorSubnet> {
     let mut found = BTreeSet::new();
@@ -51,11 +51,10 @@ pub(super) fn add_document_problems(
 /// only a note unless other nodes confirm that they do not reach this one.
 pub(super) fn add_lost_address_problems(
     problems: &mut Vec<Problem>,
-    raft: &RaftStatus,
-    responses: &NodeResponses,
-    has_quorum: bool,
+    evidence: Evidence<'_>,
     members: &MemberInterfaces<'_>,
 ) {
+    let Evidence { raft, responses, status, .. } = evidence;
     let misses_this_node = |(id, other): (NodeId, &SelfResponse)| {
         let is_uncalled = other.links.as_ref().is_some_and(|it| it.uncalled.contains(&raft.id.0));
         is_uncalled || other.raft_leader == id.0
@@ -70,7 +69,7 @@ pub(super) fn add_lost_address_problems(
             problems.push(Problem::of_node(Severity::Note, name, line));
             continue;
         }
-        let severity = if has_quorum { Severity::Trouble } else { Severity::Outage };
+        let severity = if status.quorum { Severity::Trouble } else { Severity::Outage };
         let findings = lost_address_findings(name, roles, addresses, interfaces);
         let next_step = findings.into_iter().next().map(|it| it.remedy).unwrap_or_default();
         let topic = Topic::LostAddress { node: name.clone(), next_step };

@@ -9,6 +9,7 @@ use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::failover::{Outage, policy};
 use lvsmesh_core::membership::MAX_VOTING_DIRECTORS;
 use lvsmesh_core::model::{NodeId, SetName};
+use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::{DirectorState, Severity, TrackResult};
@@ -28,6 +29,7 @@ pub(super) struct Evidence<'a> {
     pub(super) state: &'a State,
     pub(super) raft: &'a RaftStatus,
     pub(super) responses: &'a NodeResponses,
+    pub(super) facts: &'a Facts,
     pub(super) status: &'a v1::StatusResponse,
     /// Whether traffic does not pass between two reachable voters.
     pub(super) has_broken_link: bool,

@@ -6,7 +6,6 @@ use lvsmesh_core::document::advice_on_voters;
 use lvsmesh_core::kernel_planner::ServiceView;
 use lvsmesh_core::model::{Member, NoQuorum};
 use lvsmesh_core::peer_identity::SECOND_INIT;
-use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::{Severity, SyncState};
 use lvsmesh_proto::v1;
@@ -30,22 +29,21 @@ use crate::transport::peer_error::PeerErrorKind;
 pub(super) fn collect_problems(
     evidence: Evidence<'_>,
     services: &[ServiceView],
-    facts: &Facts,
     impact: &FailureImpact<'_>,
 ) -> Vec<Problem> {
-    let Evidence { state, raft, responses, status, .. } = evidence;
+    let Evidence { state, raft, responses, facts, status, .. } = evidence;
     let (mut all, interfaces) = (Vec::new(), MemberInterfaces::new(state, responses));
     let problems = &mut all;
-    addressing::add_lost_address_problems(problems, raft, responses, status.quorum, &interfaces);
+    addressing::add_lost_address_problems(problems, evidence, &interfaces);
     if !status.quorum {
         problems.push(missing_quorum(state, raft, responses));
     }
-    vip_groups::add_holder_problems(problems, state, responses, facts, &status.vips);
-    directors::add_vip_group_problems(problems, state, responses, facts, &status.vips);
-    routed_vips::add_problems(problems, state, facts, &status.vips);
-    trials::add_problems(problems, state, responses, facts, &status.vips);
+    vip_groups::add_holder_problems(problems, evidence);
+    directors::add_vip_group_problems(problems, evidence);
+    routed_vips::add_problems(problems, evidence);
+    trials::add_problems(problems, evidence);
     add_unreachable_nodes(problems, evidence, impact);
-    found_services::add_problems(problems, status, responses);
+    found_services::add_problems(problems, evidence);
     add_service_problems(problems, services, facts);
     addressing::add_document_problems(problems, state, &interfaces);
     for BrokenLink { nodes, port, warning } in impact.broken_links() {

@@ -8,12 +8,13 @@ use lvsmesh_core::failover::{FleetView, Loss};
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::kernel_planner::set_directors;
 use lvsmesh_core::model::{Member, SetName, Vip, text};
-use lvsmesh_core::service_health::{Facts, Reason};
+use lvsmesh_core::service_health::Reason;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::{DirectorState, Severity};
 use lvsmesh_proto::internal::v1::{Opinion, SelfResponse};
 use lvsmesh_proto::v1;
 
+use super::causes::Evidence;
 use super::problems::{Problem, Topic};
 use super::summary::{join_names, vips_of};
 use crate::fleet::reports::failure_impact::{FailureImpact, single_point_warning};
@@ -21,14 +22,9 @@ use crate::fleet::reports::node_status::{NodeResponses, set_ineligibility, succe
 use crate::fleet::sets::set_holders::group_holder;
 
 /// Adds the problems of VIP groups that the holder cannot serve, or whose adverts do not reach a standby.
-pub(super) fn add_vip_group_problems(
-    problems: &mut Vec<Problem>,
-    state: &State,
-    responses: &NodeResponses,
-    facts: &Facts,
-    vips: &[v1::VipStatus],
-) {
-    let groups = state.document().vips.iter().zip(vips).filter(|(vip, _)| !vip.is_routed());
+pub(super) fn add_vip_group_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) {
+    let Evidence { state, responses, facts, status, .. } = evidence;
+    let groups = state.document().vips.iter().zip(&status.vips).filter(|(vip, _)| !vip.is_routed());
     for (vip, v1::VipStatus { name, holder, silent, .. }) in groups {
         let Some((id, response)) = group_holder(vip, responses) else { continue };
         if let Some(reason) = response.fitness.as_ref().and_then(|it| it.unclaimable.get(name)) {

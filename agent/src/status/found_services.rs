@@ -7,6 +7,7 @@ use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 
+use super::causes::Evidence;
 use super::problems::{Problem, Topic};
 use crate::fleet::reports::node_status::{NodeResponses, format_service_key, successful_responses};
 
@@ -130,11 +131,8 @@ fn lost_service(
     Some(format!("{} is served now, but the document has no such service", unlisted.service))
 }
 
-pub(super) fn add_problems(
-    problems: &mut Vec<Problem>,
-    status: &v1::StatusResponse,
-    responses: &NodeResponses,
-) {
+pub(super) fn add_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) {
+    let Evidence { status, responses, .. } = evidence;
     let on_trial: BTreeSet<&String> =
         status.vips.iter().filter(|vip| vip.trial.is_some()).map(|vip| &vip.name).collect();
     for node in &status.nodes {

@@ -83,9 +83,14 @@ pub(crate) fn past_status(
     problems.extend(lines.map(|line| Problem::trouble("", line)));
     add_service_problems(&mut problems, &views, &facts);
     let merged = problems::merge_real_servers(&problems);
-    let (raft, responses) = (&RaftStatus::default(), &NodeResponses::new());
-    let evidence =
-        Evidence { state: &past.state, raft, responses, status: &status, has_broken_link: false };
+    let evidence = Evidence {
+        state: &past.state,
+        raft: &RaftStatus::default(),
+        responses: &NodeResponses::new(),
+        facts: &facts,
+        status: &status,
+        has_broken_link: false,
+    };
     let mut causes = evidence.causes(&merged);
     (status.warnings, status.concerns) = (problems::lines(&problems), problems::concerns(&merged));
     // Omit the suggested commands, because they show the current state.

@@ -6,11 +6,12 @@ use lvsmesh_core::command::{Announcement, Export, Route};
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::{Member, Vip};
 use lvsmesh_core::routed_vips::directors;
-use lvsmesh_core::service_health::{Facts, Level};
+use lvsmesh_core::service_health::Level;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 
+use super::causes::Evidence;
 use super::problems::Problem;
 use crate::fleet::reports::node_status::{NodeResponses, format_service_key};
 use crate::fleet::reports::route_announcement_status::{director_routes, forwarding_directors};
@@ -59,14 +60,11 @@ fn status_from_routes(
 
 /// Adds the problems of groups without a route, directors that are not ready, and names in `routed.directors` that are
 /// not directors.
-pub(super) fn add_problems(
-    problems: &mut Vec<Problem>,
-    state: &State,
-    facts: &Facts,
-    vips: &[v1::VipStatus],
-) {
+pub(super) fn add_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) {
+    let Evidence { state, facts, status, .. } = evidence;
     let mut unready = BTreeMap::<[&str; 3], Vec<&str>>::new();
-    for (name, routed) in vips.iter().filter_map(|vip| Some((&vip.name, vip.routed.as_ref()?))) {
+    let groups = status.vips.iter().filter_map(|vip| Some((&vip.name, vip.routed.as_ref()?)));
+    for (name, routed) in groups {
         if let Some(reason) = facts.of_group(name).filter(|it| it.level() > Level::Degraded) {
             let severity =
                 if reason.level() == Level::Down { Severity::Outage } else { Severity::Trouble };

@@ -1,11 +1,12 @@
 //! The status of VIP groups on trial, and their problems.
 
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::service_health::{Facts, Level};
+use lvsmesh_core::service_health::Level;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 
+use super::causes::Evidence;
 use super::problems::Problem;
 use super::summary::join_names;
 use super::takeover::takeover_obstacle;
@@ -29,14 +30,10 @@ pub(super) fn group_status(state: &State, vip: &Vip, responses: &NodeResponses) 
 }
 
 /// Adds the problems of groups on trial that are not served by exactly one machine, or that a director could not hold.
-pub(super) fn add_problems(
-    problems: &mut Vec<Problem>,
-    state: &State,
-    responses: &NodeResponses,
-    facts: &Facts,
-    vips: &[v1::VipStatus],
-) {
-    for (name, trial) in vips.iter().filter_map(|vip| Some((&vip.name, vip.trial.as_ref()?))) {
+pub(super) fn add_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) {
+    let Evidence { state, responses, facts, status, .. } = evidence;
+    let groups = status.vips.iter().filter_map(|vip| Some((&vip.name, vip.trial.as_ref()?)));
+    for (name, trial) in groups {
         if let Some(reason) = facts.of_group(name) {
             let (severity, command) = match reason.level() {
                 Level::Down => (

@@ -12,6 +12,7 @@ use lvsmesh_proto::internal::status::{LEASE_AUTHORITY, Severity};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
+use super::causes::Evidence;
 use super::problems::{Problem, Topic};
 use super::routed_vips;
 use super::summary::join_names;
@@ -155,15 +156,9 @@ fn awaited_release(
 }
 
 /// Adds the problems of groups that have no holder, no lease, or an address on another node, and of split sets.
-/// `statuses` is the result of [`statuses`].
-pub(super) fn add_holder_problems(
-    problems: &mut Vec<Problem>,
-    state: &State,
-    responses: &NodeResponses,
-    facts: &Facts,
-    statuses: &[v1::VipStatus],
-) {
-    let without_voter = sets_without_voter(state, None);
+pub(super) fn add_holder_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) {
+    let Evidence { state, responses, facts, .. } = evidence;
+    let (statuses, without_voter) = (&evidence.status.vips, sets_without_voter(state, None));
     for (vip, status) in
         state.document().vips.iter().zip(statuses).filter(|(vip, _)| !vip.is_routed())
     {
