@@ -18,11 +18,6 @@ fn remaining_voter<'a>(state: &'a State, raft: &RaftStatus, director: &Member) -
         .then_some(survivor.name.as_str())
 }
 
-/// Whether the answering node would accept `lvsctl node down` for `partner`, if that node is silent.
-pub(super) fn may_declare_down(raft: &RaftStatus, partner: NodeId) -> bool {
-    raft.survivor().obstacle(partner).is_none()
-}
-
 /// Returns the fault of a director that has found that its partner has led alone too.
 pub(super) fn fork_fault(state: &State, raft: &RaftStatus) -> Option<String> {
     let partner = &state.member(raft.declared_down.filter(|_| raft.is_forked)?)?.name;

@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use lvsmesh_core::command::SourceStatus;
 use lvsmesh_core::command::{Command, Discovered, Drain, HealthChange, Place, Readiness};
 use lvsmesh_core::health_probes::Differing;
-use lvsmesh_core::model::PoolSource;
 use lvsmesh_core::model::{Check, CheckKind, Discovery, FileSource, NoQuorum, RealServer};
+use lvsmesh_core::model::{Document, PoolSource};
 
 use lvsmesh_proto::v1::StatusResponse;
 
@@ -358,7 +358,7 @@ fn no_checks_are_pending_when_state_lags_only_by_a_membership_entry() {
     let fleet = TestFleet::without_readiness(checked);
     let (mut responses, newest) = (healthy_responses(&fleet), fleet.state.applied() + 1);
     edit_response(&mut responses, LVS_1, |holder| {
-        (holder.level, holder.applied) = (lvsmesh_core::version::LEVEL, newest);
+        holder.applied = newest;
         holder.checks.get_or_insert_default().revision = fleet.state.revision();
     });
     let pending = |applied: u64| {
@@ -382,7 +382,7 @@ fn holder_can_stop_unless_the_standby_awaits_an_advert_that_the_holder_sends() {
         build_status(&fleet, responses).nodes[0].stop_outage.clone().unwrap()
     };
     let mut responses = healthy_responses(&fleet);
-    assert_eq!(stop_outage(&responses), "", "an older agent reports nothing that it awaits");
+    assert_eq!(stop_outage(&responses), "", "the standby awaits nothing");
     edit_response(&mut responses, LVS_2, |it| it.awaiting_first_advert = vec![group.clone()]);
     assert_eq!(stop_outage(&responses), "", "the holder has not claimed the group");
     edit_response(&mut responses, LVS_1, |it| it.claimed_groups = vec![group.clone()]);
