@@ -308,6 +308,23 @@ mod tests {
         }
     }
 
+    /// After a crash, a file can have its full length but zeros in place of some or all of its content. An error keeps
+    /// the pool's real servers, whereas a shorter list would drain them.
+    #[test]
+    fn zero_filled_file_is_an_error_and_not_a_shorter_list() {
+        for (name, written, line) in [
+            ("x.json", "", 1),
+            ("x.json", "[]", 1),
+            ("x.yaml", "", 1),
+            ("x.yaml", "# web", 1),
+            ("x.yaml", "- targets: [10.0.0.1:80]\n", 2),
+        ] {
+            let error =
+                write_and_read(name, &[written.as_bytes(), &[0; 4096]].concat()).unwrap_err();
+            assert!(error.contains(&format!("line {line} has a NUL byte")), "{error}");
+        }
+    }
+
     #[tokio::test]
     async fn replaced_file_is_detected_before_poll_interval() {
         let directory = tempfile::tempdir().unwrap();

@@ -29,8 +29,6 @@ fn all_encodings_and_line_endings_decode_to_the_same_text() {
         ("UTF-16, mark",            encode_utf16(NORMALIZED, true, u16::to_le_bytes)),
         ("UTF-16, mark, CR LF",     encode_utf16(&crlf, true, u16::to_le_bytes)),
         ("UTF-16 BE, mark",         encode_utf16(NORMALIZED, true, u16::to_be_bytes)),
-        ("UTF-16",                  encode_utf16(NORMALIZED, false, u16::to_le_bytes)),
-        ("UTF-16 BE",               encode_utf16(NORMALIZED, false, u16::to_be_bytes)),
     ];
     for (form, bytes) in forms {
         let text = Text::decode(bytes.clone()).unwrap();
@@ -52,20 +50,34 @@ fn invalid_utf8_is_rejected_in_values_but_not_in_comments() {
     // A replacement character that was saved as valid UTF-8 is accepted.
     let already_replaced = "# \u{fffd}\nsite: Z\u{fffd}rich\n".as_bytes();
     assert!(parse_yaml_bytes(already_replaced.into()).is_ok());
-    assert!(parse_yaml_bytes([b"# \xfc\n", already_replaced].concat()).is_ok());
+}
+
+#[test]
+fn comment_in_gbk_is_ignored() {
+    // The last byte of the comment is a backslash in ASCII.
+    let comment = b"name: web # \xd6\xf7\xbb\xfa\xd5\x5c\nport: 80\n".to_vec();
+    assert_eq!(parse_yaml_bytes(comment), parse_yaml_bytes(b"name: web\nport: 80\n".to_vec()));
+}
+
+#[test]
+fn invalid_utf8_is_rejected_in_a_value_with_escapes() {
+    for password in [&b"\"s\xfc\\\"d\""[..], b"'s\xfc''d'", b"\"s\xfc\\u0064\""] {
+        let error = parse_yaml_bytes([b"name: web\npassword: ", password].concat()).unwrap_err();
+        assert_eq!(error, "f:2: not UTF-8: save the file as UTF-8");
+    }
 }
 
 #[test]
 fn non_text_input_is_rejected_with_a_reason() {
     let mut truncated = encode_utf16(NORMALIZED, true, u16::to_le_bytes);
     truncated.pop();
+    let nul = "has a NUL byte: this is not a text file, or it is UTF-16 without a byte order mark";
     for (bytes, expected) in [
-        (truncated, "it is invalid UTF-16: save it as UTF-8"),
-        (
-            b"name: web\nport: 80\n\0\0\0\0".to_vec(),
-            "line 3 has a NUL byte: this is not a text file",
-        ),
-        (b"\x1f\x8b\x08\0\0\0\0\0".to_vec(), "line 1 has a NUL byte: this is not a text file"),
+        (truncated, "it is invalid UTF-16: save it as UTF-8".to_owned()),
+        (b"name: web\nport: 80\n\0\0\0\0".to_vec(), format!("line 3 {nul}")),
+        (b"\x1f\x8b\x08\0\0\0\0\0".to_vec(), format!("line 1 {nul}")),
+        (encode_utf16(NORMALIZED, false, u16::to_le_bytes), format!("line 1 {nul}")),
+        (encode_utf16(NORMALIZED, false, u16::to_be_bytes), format!("line 1 {nul}")),
     ] {
         assert_eq!(Text::decode(bytes).unwrap_err().to_string(), expected);
     }
@@ -166,9 +178,8 @@ fn aliases_may_expand_to_exactly_the_limits() {
 
 #[test]
 fn input_of_128_mib_is_the_largest_that_is_read() {
-    // The decoder gives up at the first lone surrogate, which keeps the test short.
-    let invalid = || b"\xff\xfe".chain(io::repeat(0xdc));
-    let read = |length: u64| read_text(invalid().take(length)).map(drop);
-    assert!(matches!(read(128 << 20), Err(Unreadable::Utf16)));
+    // NULs are rejected before the text is normalized, which keeps the test short.
+    let read = |length: u64| read_text(io::repeat(0).take(length)).map(drop);
+    assert!(matches!(read(128 << 20), Err(Unreadable::Binary(1))));
     assert!(matches!(read((128 << 20) + 1), Err(Unreadable::Long)));
 }

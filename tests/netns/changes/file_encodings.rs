@@ -1,4 +1,5 @@
-//! User-written files parse identically in every encoding and line-ending style, and typos get precise errors.
+//! User-written files parse identically in every supported encoding and line-ending style. Other encodings and typos
+//! get precise errors.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -120,7 +121,10 @@ const FILE_KINDS: [FileKind; 7] = [
         name: "agent.toml",
         text: AGENT_CONFIG,
         comment_prefix: "#",
-        parse: |file| format!("{:?}", Config::load(file)),
+        parse: |file| match Config::load(file) {
+            Ok(config) => format!("{config:?}"),
+            Err(error) => format!("{:#}", anyhow::Error::new(error)),
+        },
     },
     FileKind {
         name: "keepalived.conf",
@@ -180,7 +184,6 @@ fn encoded_variants(kind: &FileKind) -> Vec<(&'static str, Vec<u8>)> {
         ("no last line end", text.trim_end().into()),
         ("UTF-16", utf16(&format!("\u{feff}{windows}"), u16::to_le_bytes)),
         ("UTF-16, the other way", utf16(&format!("\u{feff}{text}"), u16::to_be_bytes)),
-        ("UTF-16 without a mark", utf16(text, u16::to_le_bytes)),
         ("empty lines", text.replace('\n', "\n\n").into()),
         ("blanks at the ends of lines", text.replace('\n', "  \n").into()),
         ("no-break spaces from a web page", text.replace("\n ", "\n\u{a0}").into()),
@@ -188,6 +191,9 @@ fn encoded_variants(kind: &FileKind) -> Vec<(&'static str, Vec<u8>)> {
     if !kind.comment_prefix.is_empty() {
         let comment = [kind.comment_prefix.as_bytes(), b" Z\xfcrich\n", text.as_bytes()].concat();
         variants.push(("a comment in Latin 1", comment));
+        let comment =
+            [kind.comment_prefix.as_bytes(), b" \xd6\xf7\xbb\xfa\n", text.as_bytes()].concat();
+        variants.push(("a comment in GBK", comment));
     }
     variants
 }
@@ -260,4 +266,26 @@ fn files_parse_identically_in_every_encoding_and_line_ending() {
         }
     }
     assert!(failures.is_empty(), "{failures}");
+}
+
+#[test]
+fn unmarked_utf16_and_zero_filled_files_are_rejected_with_the_cause() {
+    let directory = tempfile::tempdir().expect("there is room for files");
+    for kind in &FILE_KINDS {
+        let file = directory.path().join(kind.name);
+        std::fs::create_dir_all(file.parent().expect("it is in a directory"))
+            .expect("there is room");
+        let utf16 = |unit: fn(u16) -> [u8; 2]| kind.text.encode_utf16().flat_map(unit).collect();
+        let unmarked = "UTF-16 without a byte order mark";
+        for (bytes, cause) in [
+            (utf16(u16::to_le_bytes), unmarked),
+            (utf16(u16::to_be_bytes), unmarked),
+            (vec![0; kind.text.len()], "line 1 has a NUL byte"),
+            ([kind.text.as_bytes(), &[0; 512]].concat(), "has a NUL byte"),
+        ] {
+            std::fs::write(&file, bytes).expect("there is room");
+            let output = (kind.parse)(&file);
+            assert!(output.contains(cause), "{}: {output}", kind.name);
+        }
+    }
 }
