@@ -1,5 +1,6 @@
 //! Code shared by `lvs-agent` and `lvsctl`, apart from the protocol: text files, script permissions and OTLP setup.
 
+pub mod atomic_file;
 pub mod otlp;
 pub mod scripts;
 pub mod shell;

@@ -7,9 +7,11 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use lvsmesh_common::atomic_file;
 use lvsmesh_core::health::LocalFailures;
 use lvsmesh_core::health_probes::RoutedResults;
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 const FILE_NAME: &str = "local-failures.json";
@@ -58,9 +60,9 @@ async fn save(run_dir: &Path, failures: &LocalFailures) -> io::Result<()> {
             )
         })
         .collect();
-    let temporary = run_dir.join(format!("{FILE_NAME}.new"));
-    tokio::fs::write(&temporary, serde_json::to_vec(&stored)?).await?;
-    tokio::fs::rename(temporary, run_dir.join(FILE_NAME)).await
+    let (path, bytes) = (run_dir.join(FILE_NAME), serde_json::to_vec(&stored)?);
+    // The file need not survive a reboot, so it is not synced.
+    spawn_blocking(move || atomic_file::replace(&path, &bytes, 0o666, |_| Ok(()))).await?
 }
 
 #[cfg(test)]

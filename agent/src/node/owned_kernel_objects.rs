@@ -9,10 +9,11 @@ mod found;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use lvsmesh_common::atomic_file;
 use lvsmesh_core::model::Protocol;
 use lvsmesh_core::plan::{
     Owned, ServiceKey, SettingChange, SyncDaemon, SyncRole, Sysctl, Timeout, forwarding,
@@ -153,14 +154,8 @@ fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, OwnedError> {
 fn replace_file(path: &Path, content: &impl Serialize) -> io::Result<()> {
     let mut text = serde_json::to_vec_pretty(content)?;
     text.push(b'\n');
-    let temp_path = path.with_extension("json.new");
-    let mut file = File::create(&temp_path)?;
-    file.write_all(&text)?;
-    file.sync_all()?;
-    fs::rename(&temp_path, path)?;
-    // The rename is durable only after the directory is synced.
-    let directory = path.parent().unwrap_or_else(|| Path::new("."));
-    File::open(directory)?.sync_all()
+    atomic_file::replace(path, &text, 0o666, File::sync_all)?;
+    atomic_file::sync_directory_of(path)
 }
 
 /// Only the record's format version. Parsed first, so that a newer format is not reported as corruption.

@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::{MetadataExt as _, chown};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::Path;
 
+use lvsmesh_common::atomic_file;
 use lvsmesh_common::text::Text;
 
 /// While a text is edited, the private-use characters from here on stand for bytes that are not UTF-8.
@@ -52,25 +53,19 @@ pub(super) fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// Replaces the file atomically and preserves its owner, group and permissions.
 pub(super) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let path = fs::canonicalize(path)?;
-    let dir = path.parent().unwrap_or(Path::new("/"));
-    let temp_path = path.with_extension("toml.new");
     let old = fs::metadata(&path)?;
-    fs::copy(&path, &temp_path)?;
-    let result = fs::write(&temp_path, bytes)
-        .and_then(|()| keep_owner(&temp_path, &old))
-        .and_then(|()| fs::File::open(&temp_path)?.sync_all())
-        .and_then(|()| fs::rename(&temp_path, &path));
-    if result.is_err() {
-        drop(fs::remove_file(&temp_path));
-    }
-    result?;
-    fs::File::open(dir)?.sync_all()
+    atomic_file::replace(&path, bytes, 0o600, |file| {
+        file.set_permissions(old.permissions())?;
+        keep_owner(file, &old)?;
+        file.sync_all()
+    })?;
+    atomic_file::sync_directory_of(&path)
 }
 
 /// A process in a container may still edit the file if it lacks `CAP_CHOWN`, or if its user namespace does not map the
 /// file's owner or group.
-fn keep_owner(path: &Path, old: &fs::Metadata) -> io::Result<()> {
-    match chown(path, Some(old.uid()), Some(old.gid())) {
+fn keep_owner(file: &fs::File, old: &fs::Metadata) -> io::Result<()> {
+    match fchown(file, Some(old.uid()), Some(old.gid())) {
         Err(error)
             if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput) =>
         {
@@ -83,6 +78,8 @@ fn keep_owner(path: &Path, old: &fs::Metadata) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::{PermissionsExt as _, chown};
+
     use super::*;
 
     #[test]
@@ -91,6 +88,7 @@ mod tests {
         let path = dir.path().join("agent.toml");
         let bytes = b"# caf\xe9 \xd6\xf7\xbb\xfa \xc3\xa9\nname = 'a'\n";
         fs::write(&path, bytes).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o664)).unwrap();
         // Only root may do this.
         drop(chown(&path, Some(4321), Some(1234)));
         let owner = || fs::metadata(&path).map(|it| [it.uid(), it.gid()]).unwrap();
@@ -99,5 +97,6 @@ mod tests {
         replace_file(&path, &encode(&file.to_string())).unwrap();
         assert_eq!(fs::read(&path).unwrap(), bytes);
         assert_eq!(owner(), old_owner);
+        assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o664);
     }
 }
