@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use lvsmesh_core::packet::internet_checksum;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 
@@ -82,20 +83,10 @@ fn build_echo_request(
     message[6..8].copy_from_slice(&sequence);
     // The kernel computes the ICMPv6 checksum, which covers the IP addresses.
     if !ipv6 {
-        let sum = checksum(&message);
+        let sum = internet_checksum(&[&message]);
         message[2..4].copy_from_slice(&sum.to_be_bytes());
     }
     message
-}
-
-/// Computes the Internet checksum (RFC 1071).
-fn checksum(message: &[u8]) -> u16 {
-    let (words, _) = message.as_chunks::<2>();
-    let mut sum: u32 = words.iter().map(|word| u32::from(u16::from_be_bytes(*word))).sum();
-    while sum > 0xffff {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    !u16::try_from(sum).unwrap_or(u16::MAX)
 }
 
 fn strip_ipv4_header(packet: &[u8]) -> Option<&[u8]> {
@@ -142,7 +133,7 @@ mod tests {
 
     #[test]
     fn echo_request_has_valid_checksum() {
-        assert_eq!(checksum(&build_echo_request(false, [0xff, 0xfe], [0x12, 0x34])), 0);
+        assert_eq!(internet_checksum(&[&build_echo_request(false, [0xff, 0xfe], [0x12, 0x34])]), 0);
     }
 
     proptest! {

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use crate::model::{Encapsulation, TunnelChecksum};
+use crate::packet::internet_checksum;
 
 // IANA protocol numbers.
 const IPV4: u8 = 4;
@@ -83,20 +84,6 @@ fn octets(address: IpAddr) -> Vec<u8> {
         IpAddr::V4(address) => address.octets().to_vec(),
         IpAddr::V6(address) => address.octets().to_vec(),
     }
-}
-
-/// Computes the RFC 1071 checksum. Every part except the last must have an even length.
-fn internet_checksum(parts: &[&[u8]]) -> u16 {
-    let sum_words = |bytes: &&[u8]| {
-        let (pairs, last) = bytes.as_chunks::<2>();
-        let odd = last.first().map_or(0, |byte| u32::from(*byte) << 8);
-        pairs.iter().map(|pair| u32::from(u16::from_be_bytes(*pair))).sum::<u32>() + odd
-    };
-    let mut sum: u32 = parts.iter().map(sum_words).sum();
-    while sum > 0xffff {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    !u16::try_from(sum).unwrap_or(u16::MAX)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::{PRIORITY_GOODBYE, PROTOCOL, group};
 use crate::model::{Auth, Checksum, Vip, VrrpVersion};
+use crate::packet::internet_checksum;
 
 const HEADER_LEN: usize = 8;
 const AUTH_DATA_LEN: usize = 8;
@@ -394,35 +395,18 @@ pub fn frame(mac: [u8; 6], source: IpAddr, advert: &[u8]) -> Vec<u8> {
 }
 
 fn plain_checksum(message: &[u8]) -> u16 {
-    fold_checksum(sum_words(message))
+    internet_checksum(&[message])
 }
 
 /// Computes the checksum with a pseudo-header (RFC 9568 §5.2.8), as keepalived and FRR also do for IPv4. The
-/// pseudo-header is summed in the same way for both families.
+/// pseudo-header of IPv4 has the same sum as that of IPv6 with the addresses padded with zeros.
 fn pseudo_checksum(message: &[u8], source: IpAddr, destination: IpAddr) -> u16 {
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
-    let header = address_sum(source) + address_sum(destination) + u32::from(PROTOCOL) + length;
-    fold_checksum(header + sum_words(message))
-}
-
-fn address_sum(address: IpAddr) -> u32 {
-    match address {
-        IpAddr::V4(address) => sum_words(&address.octets()),
-        IpAddr::V6(address) => sum_words(&address.octets()),
-    }
-}
-
-/// Returns the RFC 1071 sum before folding. The longest possible message, 4088 bytes, cannot overflow it.
-fn sum_words(bytes: &[u8]) -> u32 {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let pairs = pairs.iter().map(|pair| u32::from(u16::from_be_bytes(*pair))).sum::<u32>();
-    pairs + rest.first().map_or(0, |last| u32::from(*last) << 8)
-}
-
-fn fold_checksum(sum: u32) -> u16 {
-    let once = (sum & 0xffff) + (sum >> 16);
-    let twice = (once & 0xffff) + (once >> 16);
-    !u16::try_from(twice).unwrap_or(u16::MAX)
+    let [source, destination] = [source, destination].map(|address| match address {
+        IpAddr::V4(address) => address.to_ipv6_compatible().octets(),
+        IpAddr::V6(address) => address.octets(),
+    });
+    internet_checksum(&[&source, &destination, &length.to_be_bytes(), &[0, PROTOCOL], message])
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::net::Ipv6Addr;
 
 use crate::packet::arp::Mac;
+use crate::packet::internet_checksum;
 
 /// EtherType of IPv6.
 pub const ETHERTYPE: u16 = 0x86dd;
@@ -25,15 +26,6 @@ pub(super) const HOP_LIMIT: u8 = 255;
 /// Computes the ICMPv6 checksum (RFC 4443 §2.3). `addresses` is the source followed by the destination. Returns 0 for a
 /// message that contains a valid checksum.
 pub(super) fn checksum(addresses: &[u8], message: &[u8]) -> u16 {
-    let sum_words = |bytes: &[u8]| {
-        let (pairs, last) = bytes.as_chunks::<2>();
-        let odd = last.first().map_or(0, |byte| u32::from(*byte) << 8);
-        pairs.iter().map(|pair| u32::from(u16::from_be_bytes(*pair))).sum::<u32>() + odd
-    };
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
-    let mut sum = sum_words(addresses) + sum_words(message) + length + u32::from(ICMPV6);
-    while sum > 0xffff {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    !u16::try_from(sum).unwrap_or(u16::MAX)
+    internet_checksum(&[addresses, &length.to_be_bytes(), &[0, ICMPV6], message])
 }
