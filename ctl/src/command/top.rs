@@ -150,7 +150,9 @@ async fn run_interactive(client: Client, mut terminal: Terminal) -> Result<Outco
     let mut view = View::default();
     loop {
         let (width, height) = terminal.size();
-        terminal.draw(&view.render_frame(width, height, terminal.use_colours));
+        if terminal.draw(&view.render_frame(width, height, terminal.use_colours)).is_err() {
+            break;
+        }
         tokio::select! {
             update = updates.next() => match update {
                 Some(update) => view.update(update?),

@@ -1,14 +1,13 @@
 //! Full-screen terminal with unbuffered key input. Dropping it restores the terminal's settings.
 
-use std::io::{IsTerminal as _, Read as _, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 
-use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
+use crossterm::event::{self, Event, KeyCode, KeyModifiers};
+use crossterm::terminal::{self, EnterAlternateScreen, LeaveAlternateScreen};
+use crossterm::{cursor, execute};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
-/// Switches to the alternate screen and hides the cursor.
-const ENTER_ALT_SCREEN: &str = "\x1b[?1049h\x1b[?25l";
-const LEAVE_ALT_SCREEN: &str = "\x1b[?25h\x1b[?1049l";
 /// Maximum number of unhandled keys. The reader thread blocks when the queue is full.
 const KEY_QUEUE_LEN: usize = 16;
 
@@ -31,66 +30,53 @@ pub(super) enum InputEvent {
 pub(super) struct Terminal {
     /// Whether output is coloured. False if `NO_COLOR` is set.
     pub(super) use_colours: bool,
-    original_termios: Termios,
-    keys: mpsc::Receiver<InputEvent>,
-    sigwinch: Signal,
+    events: mpsc::Receiver<InputEvent>,
     sigterm: Signal,
 }
 
 impl Terminal {
     /// Enters full-screen mode. Returns `None` if standard input or output is not a terminal, or if the setup fails.
     pub(super) fn open() -> Option<Self> {
-        let (stdin, stdout) = (std::io::stdin(), std::io::stdout());
-        if !stdin.is_terminal() || !stdout.is_terminal() {
+        if !io::stdin().is_terminal() || !io::stdout().is_terminal() {
             return None;
         }
-        let sigwinch = signal(SignalKind::window_change()).ok()?;
         let sigterm = signal(SignalKind::terminate()).ok()?;
-        let original_termios = tcgetattr(&stdin).ok()?;
-        let mut raw = original_termios.clone();
-        // Receive Ctrl-C as a key, so that the terminal is restored before exiting.
-        raw.local_modes -= LocalModes::ICANON | LocalModes::ECHO | LocalModes::ISIG;
-        tcsetattr(&stdin, OptionalActions::Now, &raw).ok()?;
-        let (sender, keys) = mpsc::channel(KEY_QUEUE_LEN);
+        terminal::enable_raw_mode().ok()?;
+        let (sender, events) = mpsc::channel(KEY_QUEUE_LEN);
         // The reader thread is detached, because it blocks on standard input until the process exits.
         drop(std::thread::spawn(move || {
-            let mut typed = [0; 32];
-            while let Ok(length @ 1..) = std::io::stdin().read(&mut typed) {
-                for key in decode_keys(&typed[..length]) {
-                    if sender.blocking_send(key).is_err() {
-                        return;
-                    }
-                }
-            }
-            let _ended = sender.blocking_send(InputEvent::Quit);
+            let read = std::iter::from_fn(|| event::read().ok());
+            read.filter_map(translate).try_for_each(|event| sender.blocking_send(event))
         }));
         let use_colours = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-        let terminal = Self { use_colours, original_termios, keys, sigwinch, sigterm };
-        write_raw(ENTER_ALT_SCREEN);
+        let terminal = Self { use_colours, events, sigterm };
+        execute!(io::stdout(), EnterAlternateScreen, cursor::Hide).ok()?;
         Some(terminal)
     }
 
     /// Returns the size as `(columns, rows)`.
     pub(super) fn size(&self) -> (usize, usize) {
-        match tcgetwinsize(std::io::stdout()) {
-            Ok(size) if size.ws_col > 0 && size.ws_row > 0 => {
-                (usize::from(size.ws_col), usize::from(size.ws_row))
+        match terminal::window_size() {
+            Ok(size) if size.columns > 0 && size.rows > 0 => {
+                (size.columns.into(), size.rows.into())
             }
             Ok(_) | Err(_) => (80, 24),
         }
     }
 
-    /// Draws `lines` over the previous frame without clearing the screen, to avoid flicker.
-    pub(super) fn draw(&self, lines: &[String]) {
+    /// Draws `lines` over the previous frame without clearing the screen, to avoid flicker. Fails if the terminal was
+    /// closed, which crossterm does not report as an event.
+    pub(super) fn draw(&self, lines: &[String]) -> io::Result<()> {
         let text = lines.iter().map(|line| format!("{line}\x1b[K")).collect::<Vec<_>>();
-        write_raw(&format!("\x1b[H{}\x1b[J", text.join("\r\n")));
+        let mut out = io::stdout().lock();
+        out.write_all(format!("\x1b[H{}\x1b[J", text.join("\r\n")).as_bytes())?;
+        out.flush()
     }
 
     /// Waits for the next key, resize or termination signal.
     pub(super) async fn next_event(&mut self) -> InputEvent {
         tokio::select! {
-            key = self.keys.recv() => key.unwrap_or(InputEvent::Quit),
-            _ = self.sigwinch.recv() => InputEvent::Resized,
+            event = self.events.recv() => event.unwrap_or(InputEvent::Quit),
             _ = self.sigterm.recv() => InputEvent::Quit,
         }
     }
@@ -98,83 +84,67 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        write_raw(LEAVE_ALT_SCREEN);
-        // An error cannot be reported here.
-        let _restored = tcsetattr(std::io::stdin(), OptionalActions::Now, &self.original_termios);
+        // Errors cannot be reported here.
+        drop(execute!(io::stdout(), cursor::Show, LeaveAlternateScreen));
+        drop(terminal::disable_raw_mode());
     }
 }
 
-fn write_raw(text: &str) {
-    let mut out = std::io::stdout().lock();
-    // Ignore errors: a closed terminal also closes the input, which ends the command.
-    drop(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
-}
-
-/// Decodes input bytes into keys. Assumes that an escape sequence arrives in one read.
-fn decode_keys(typed: &[u8]) -> Vec<InputEvent> {
-    const SEQUENCES: [(&[u8], InputEvent); 11] = [
-        (b"\x1b[A", InputEvent::Up),
-        (b"\x1b[B", InputEvent::Down),
-        (b"\x1b[C", InputEvent::Right),
-        (b"\x1b[D", InputEvent::Left),
-        (b"\x1bOA", InputEvent::Up),
-        (b"\x1bOB", InputEvent::Down),
-        (b"\x1bOC", InputEvent::Right),
-        (b"\x1bOD", InputEvent::Left),
-        (b"\x1b[5~", InputEvent::PageUp),
-        (b"\x1b[6~", InputEvent::PageDown),
-        (b"\x1b[H", InputEvent::Home),
-    ];
-    let mut keys = Vec::new();
-    let mut remaining = typed;
-    while let Some((first, rest)) = remaining.split_first() {
-        if let Some((sequence, key)) = SEQUENCES.iter().find(|(it, _)| remaining.starts_with(it)) {
-            keys.push(*key);
-            remaining = &remaining[sequence.len()..];
-            continue;
-        }
-        if *first == 0x1b && !rest.is_empty() {
-            // Discard the rest of the input after an unknown escape sequence.
-            break;
-        }
-        keys.extend(match first {
-            // Control-C, escape.
-            b'q' | b'Q' | 0x03 | 0x1b => Some(InputEvent::Quit),
-            b'<' | b',' => Some(InputEvent::Left),
-            b'>' | b'.' | b's' => Some(InputEvent::Right),
-            b'R' | b'r' => Some(InputEvent::ReverseSort),
-            b't' => Some(InputEvent::ToggleListMode),
-            b'k' => Some(InputEvent::Up),
-            b'j' => Some(InputEvent::Down),
-            b' ' => Some(InputEvent::PageDown),
-            b'g' => Some(InputEvent::Home),
-            _ => None,
-        });
-        remaining = rest;
+fn translate(event: Event) -> Option<InputEvent> {
+    use KeyCode::Char;
+    let Event::Key(key) = event else {
+        return matches!(event, Event::Resize(..)).then_some(InputEvent::Resized);
+    };
+    let is_plain = (key.modifiers - KeyModifiers::SHIFT).is_empty();
+    match (key.code, is_plain) {
+        // In raw mode, Ctrl-C is a key, so the terminal is restored before exiting.
+        (Char('c'), _) if key.modifiers == KeyModifiers::CONTROL => Some(InputEvent::Quit),
+        (KeyCode::Esc | Char('q' | 'Q'), true) => Some(InputEvent::Quit),
+        (KeyCode::Left | Char('<' | ','), true) => Some(InputEvent::Left),
+        (KeyCode::Right | Char('>' | '.' | 's'), true) => Some(InputEvent::Right),
+        (Char('R' | 'r'), true) => Some(InputEvent::ReverseSort),
+        (Char('t'), true) => Some(InputEvent::ToggleListMode),
+        (KeyCode::Up | Char('k'), true) => Some(InputEvent::Up),
+        (KeyCode::Down | Char('j'), true) => Some(InputEvent::Down),
+        (KeyCode::PageUp, true) => Some(InputEvent::PageUp),
+        (KeyCode::PageDown | Char(' '), true) => Some(InputEvent::PageDown),
+        (KeyCode::Home | Char('g'), true) => Some(InputEvent::Home),
+        (_, _) => None,
     }
-    keys
 }
 
 #[cfg(test)]
 mod tests {
+    use crossterm::event::KeyEvent;
+
     use super::*;
 
     #[test]
     fn key_bindings_match_top_and_htop() {
-        use InputEvent::{Down, PageDown, Quit, ReverseSort, Right, ToggleListMode, Up};
-        let cases: [(&[u8], &[InputEvent]); 8] = [
-            (b"q", &[Quit]),
-            (b"\x03", &[Quit]),
-            (b"\x1b", &[Quit]),
-            (b"\x1b[A\x1b[B", &[Up, Down]),
-            (b"s>Rt ", &[Right, Right, ReverseSort, ToggleListMode, PageDown]),
-            // F1, and an accidental paste.
-            (b"\x1bOP", &[]),
-            (b"\x1b[200~quit", &[]),
-            (b"x", &[]),
+        use InputEvent::{Down, PageDown, Quit, Resized, ReverseSort, Right, ToggleListMode, Up};
+        use KeyCode::Char;
+        let plain = KeyModifiers::NONE;
+        #[rustfmt::skip]
+        let cases = [
+            (Char('q'),     plain,                  Some(Quit)),
+            (Char('c'),     KeyModifiers::CONTROL,  Some(Quit)),
+            (KeyCode::Esc,  plain,                  Some(Quit)),
+            (KeyCode::Up,   plain,                  Some(Up)),
+            (KeyCode::Down, plain,                  Some(Down)),
+            (Char('s'),     plain,                  Some(Right)),
+            (Char('>'),     plain,                  Some(Right)),
+            (Char('R'),     KeyModifiers::SHIFT,    Some(ReverseSort)),
+            (Char('t'),     plain,                  Some(ToggleListMode)),
+            (Char(' '),     plain,                  Some(PageDown)),
+            (KeyCode::F(1), plain,                  None),
+            (Char('c'),     plain,                  None),
+            (Char('q'),     KeyModifiers::CONTROL,  None),
+            (Char('q'),     KeyModifiers::ALT,      None),
         ];
-        for (typed, expected) in cases {
-            assert_eq!(decode_keys(typed), expected, "{typed:?}");
+        for (code, modifiers, expected) in cases {
+            let key = KeyEvent::new(code, modifiers);
+            assert_eq!(translate(Event::Key(key)), expected, "{key:?}");
         }
+        assert_eq!(translate(Event::Resize(80, 24)), Some(Resized));
     }
 }
