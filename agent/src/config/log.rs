@@ -1,12 +1,9 @@
-//! `telemetry.log`: parses the log filter, accepting common aliases and misspellings of the levels.
+//! `telemetry.log`: parses the log filter, accepting syslog's names for the levels.
 
-use lvsmesh_core::document::reading::nearest;
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::{EnvFilter, LevelFilter};
 
 use super::errors::ValueError;
 use super::toml_reader::parse_string;
-
-const LEVELS: [&str; 6] = ["error", "warn", "info", "debug", "trace", "off"];
 
 /// Level names of syslog and other programs, each with its `tracing` level.
 const LEVEL_ALIASES: [(&str, &str); 8] = [
@@ -32,7 +29,7 @@ pub(super) fn parse_log_filter(value: toml::Value) -> Result<String, ValueError>
         // modules.
         let bare_words = || normalized.iter().filter(|it| !it.is_empty() && !it.contains('='));
         if bare_words().next().is_some()
-            && !bare_words().any(|word| LEVELS.contains(&word.as_str()))
+            && !bare_words().any(|word| word.parse::<LevelFilter>().is_ok())
         {
             normalized.insert(0, "info".to_owned());
         }
@@ -46,17 +43,15 @@ pub(super) fn parse_log_filter(value: toml::Value) -> Result<String, ValueError>
 
 fn normalize_directive(input: &str) -> String {
     match input.trim().split_once('=') {
-        Some((module, word)) => {
-            format!("{}={}", module.trim(), resolve_level(word.trim()).unwrap_or(word))
-        }
-        // A bare word is a level, possibly misspelt, or else a module to log at all levels.
-        None => resolve_level(input.trim()).unwrap_or(input.trim()).to_owned(),
+        Some((module, level)) => format!("{}={}", module.trim(), resolve_alias(level.trim())),
+        // A bare word is a level, or else a module to log at all levels.
+        None => resolve_alias(input.trim()).to_owned(),
     }
 }
 
-fn resolve_level(word: &str) -> Option<&'static str> {
+fn resolve_alias(word: &str) -> &str {
     let alias = LEVEL_ALIASES.iter().find(|(name, _)| word.eq_ignore_ascii_case(name));
-    alias.map(|(_, level)| *level).or_else(|| nearest(word, LEVELS))
+    alias.map_or(word, |(_, level)| level)
 }
 
 #[cfg(test)]
@@ -64,13 +59,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn level_aliases_and_misspellings_are_normalized() {
+    fn level_aliases_are_normalized() {
         #[rustfmt::skip]
         let cases = [
             ("info",                            "info"),
             ("WARNING",                         "warn"),
             ("Notice",                          "info"),
-            ("inof",                            "info"),
+            ("DEBUG",                           "DEBUG"),
             ("debug, lvsmesh_agent=warning",    "debug,lvsmesh_agent=warn"),
             ("info,lvsmesh_agent::raft=trace",  "info,lvsmesh_agent::raft=trace"),
             // Modules.
@@ -85,5 +80,6 @@ mod tests {
             assert_eq!(parse(input).as_deref(), Ok(expected), "{input}");
         }
         assert!(parse("a=b=c").unwrap_err().starts_with("invalid log filter `a=b=c`"));
+        assert!(parse("hyper=inof").unwrap_err().contains("expected one of"));
     }
 }
