@@ -5,6 +5,8 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
+use data_encoding::HEXLOWER_PERMISSIVE as HEX;
+
 /// `N` bytes in a file under `/run`. A voter stores its promise there for the next process after a restart.
 ///
 /// The record is written with one `pwrite` and no `fsync`, so a write never waits for a disk. The page cache survives a
@@ -87,16 +89,7 @@ pub fn boot_id() -> io::Result<[u8; 16]> {
 
 /// Parses 32 hexadecimal digits, ignoring hyphens.
 fn parse_uuid(text: &str) -> Option<[u8; 16]> {
-    let digits: Vec<u8> = text
-        .chars()
-        .filter(|c| *c != '-')
-        .map(|c| c.to_digit(16).and_then(|digit| u8::try_from(digit).ok()))
-        .collect::<Option<_>>()?;
-    let bytes: Vec<u8> = digits
-        .chunks_exact(2)
-        .map(|pair| pair.iter().fold(0, |byte, nibble| byte << 4 | nibble))
-        .collect();
-    if digits.len() == 32 { bytes.try_into().ok() } else { None }
+    HEX.decode(text.replace('-', "").as_bytes()).ok()?.try_into().ok()
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
+use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use lvsmesh_core::model::{NodeId, Protocol};
 use lvsmesh_core::plan::ServiceKey;
 
@@ -86,7 +87,7 @@ impl fmt::Display for Line {
             Self::Agent(pid) => write!(f, "agent {pid}"),
             Self::Lease(Credentials { own, fleet, key, realtime }) => {
                 write!(f, "lease {} {} {} ", own.0, u8::from(*realtime), key.id)?;
-                write_hex(f, &key.secret)?;
+                HEX.encode_write(&key.secret, f)?;
                 write!(f, " {fleet}")
             }
             Self::Peer(address) => write!(f, "peer {address}"),
@@ -98,7 +99,7 @@ impl fmt::Display for Line {
                     Some(router) => write!(f, "{router} ")?,
                     None => f.write_str("all ")?,
                 }
-                write_hex(f, advert)
+                HEX.encode_write(advert, f)
             }
             Self::Gate(ifindex) => write!(f, "gate {ifindex}"),
             Self::Ungate(ifindex) => write!(f, "ungate {ifindex}"),
@@ -119,20 +120,8 @@ impl fmt::Display for Line {
     }
 }
 
-fn write_hex(f: &mut fmt::Formatter<'_>, bytes: &[u8]) -> fmt::Result {
-    bytes.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-}
-
 fn parse_hex(text: &str) -> Result<Vec<u8>, Unreadable> {
-    let (pairs, rest) = text.as_bytes().as_chunks::<2>();
-    if pairs.is_empty() || !rest.is_empty() {
-        return Err(Unreadable);
-    }
-    let digit = |digit: u8| char::from(digit).to_digit(16).ok_or(Unreadable);
-    let byte = |[high, low]: &[u8; 2]| -> Result<u8, Unreadable> {
-        u8::try_from(digit(*high)? << 4 | digit(*low)?).map_err(|_| Unreadable)
-    };
-    pairs.iter().map(byte).collect()
+    HEX.decode(text.as_bytes()).ok().filter(|bytes| !bytes.is_empty()).ok_or(Unreadable)
 }
 
 fn write_service_key(f: &mut fmt::Formatter<'_>, key: &ServiceKey) -> fmt::Result {

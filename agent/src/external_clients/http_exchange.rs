@@ -3,7 +3,6 @@
 mod early_response;
 
 use std::convert::Infallible;
-use std::fmt::Write as _;
 use std::future::pending;
 
 use http::{HeaderMap, Request, Response, StatusCode};
@@ -11,6 +10,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Body, Bytes, Incoming};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::error::ClientError;
@@ -180,15 +180,9 @@ async fn read_body_into<B: Body<Data = Bytes> + Unpin>(
 /// Percent-encodes `text` for use in a URL (RFC 3986 §2).
 #[must_use]
 pub fn percent_encode(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut encoded, byte| {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(byte.into());
-        } else {
-            // Writing to a String cannot fail.
-            let _ = write!(encoded, "%{byte:02X}");
-        }
-        encoded
-    })
+    const ENCODED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ENCODED).to_string()
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use lvsmesh_core::model::{NodeId, NodeName};
 use serde::{Deserialize, Serialize};
 
@@ -178,12 +179,12 @@ impl Identity {
             name: self.name.clone(),
             fleet: self.fleet.clone(),
             lease_key_id: self.lease_key.id,
-            lease_key: encode_hex(&self.lease_key.secret),
+            lease_key: HEX.encode(&self.lease_key.secret),
             epoch: self.epoch,
             more_lease_keys: self
                 .more_lease_keys
                 .iter()
-                .map(|key| (key.id, encode_hex(&key.secret)))
+                .map(|key| (key.id, HEX.encode(&key.secret)))
                 .collect(),
         };
         let path = dir.join(FILE_NAME);
@@ -246,19 +247,8 @@ impl Identity {
     }
 }
 
-fn encode_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn decode_hex_key(text: &str) -> Option<[u8; 32]> {
-    let mut bytes = [0; 32];
-    if text.len() != 64 || !text.is_ascii() {
-        return None;
-    }
-    for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-        *byte = u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?;
-    }
-    Some(bytes)
+    HEX.decode(text.as_bytes()).ok()?.try_into().ok()
 }
 
 #[cfg(test)]

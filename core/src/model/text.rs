@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use jiff::civil::date;
+
 /// Units of duration text, largest first, with their length in milliseconds.
 const UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
@@ -56,29 +58,12 @@ pub fn is_name(text: &str) -> bool {
     (1..=63).contains(&text.len()) && text.chars().all(is_allowed)
 }
 
-/// Formats Unix milliseconds as `2026-03-01T12:00:00Z`.
+/// Formats Unix milliseconds as `2026-03-01T12:00:00Z`. Saturates at the end of the year 9999.
 #[must_use]
 pub fn time(unix_ms: u64) -> String {
-    let seconds = unix_ms / 1000;
-    let (days, second) = (seconds / 86_400, seconds % 86_400);
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-    let (year, month, day) = date_from_days(days);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
-}
-
-/// Converts days since 1970-01-01 to a Gregorian year, month and day. Internally, years start in March, so that the
-/// leap day comes last.
-fn date_from_days(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    let year = 400 * era + year_of_era + u64::from(month <= 2);
-    (year, month, day)
+    // A `Timestamp` ends before 9999-12-31T23:59:59Z, which marks a certificate that never expires.
+    let epoch = date(1970, 1, 1).at(0, 0, 0, 0);
+    format!("{:.0}Z", epoch.saturating_add(Duration::from_millis(unix_ms)))
 }
 
 /// Escapes all control characters except `kept`, so that the text cannot control a terminal or forge a line. The
@@ -112,10 +97,12 @@ mod tests {
             (1_709_210_096_789,     "2024-02-29T12:34:56Z"),
             (1_767_225_599_000,     "2025-12-31T23:59:59Z"),
             (4_107_542_400_000,     "2100-03-01T00:00:00Z"),
+            (253_402_300_799_000,   "9999-12-31T23:59:59Z"),
         ];
         for (unix_ms, text) in cases {
             assert_eq!(time(unix_ms), text);
         }
+        assert_eq!(time(u64::MAX), "9999-12-31T23:59:59Z");
     }
 
     #[test]

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fmt::Write as _;
 
 /// An operator's permission level. Each role includes the permissions of the roles before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -79,11 +78,8 @@ impl Operator {
     /// Returns the short ID that identifies the certificate in listings and for revocation.
     #[must_use]
     pub fn id(&self) -> String {
-        self.key[..4].iter().fold(String::new(), |mut id, byte| {
-            // Writing to a `String` cannot fail.
-            let _written = write!(id, "{byte:02x}");
-            id
-        })
+        let [a, b, c, d, ..] = self.key;
+        format!("{:08x}", u32::from_be_bytes([a, b, c, d]))
     }
 }
 

@@ -1,10 +1,10 @@
 //! HTTP health check: sends a request and validates the response.
 
-use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use http::Request;
 use http::header::{ACCEPT, CONNECTION, HOST, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 use http_body_util::Empty;
@@ -165,11 +165,7 @@ impl HttpProbe {
                 "is larger than {MAX_BODY_LEN} bytes, so its MD5 sum cannot be checked"
             ));
         }
-        let sum = Md5::digest(body).iter().fold(String::new(), |mut text, byte| {
-            // Writing to a string cannot fail.
-            let _ok = write!(text, "{byte:02x}");
-            text
-        });
+        let sum = HEXLOWER.encode(&Md5::digest(body));
         (!sum.eq_ignore_ascii_case(digest)).then(|| format!("has the MD5 sum {sum}"))
     }
 }

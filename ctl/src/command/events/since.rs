@@ -2,7 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use lvsmesh_core::model::text;
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
 
 use crate::command::duration::parse_duration_with_days;
 
@@ -21,48 +22,19 @@ fn parse_at(now: Duration, argument: &str) -> Option<u64> {
     }
 }
 
-/// Parses an RFC 3339 time without fractions. The zone, the seconds, or all but the date may be omitted.
+/// Parses an RFC 3339 time. The offset, the seconds, or all but the date may be omitted.
 fn parse_time(argument: &str) -> Option<u64> {
-    let (date, clock) = argument.split_once(['T', ' ']).unwrap_or((argument, "00:00"));
-    let (clock, zone) = clock.split_at(clock.find(['Z', '+', '-']).unwrap_or(clock.len()));
-    let local_ms = parse_date(date)? + parse_clock(clock)?;
-    match zone.split_at_checked(1) {
-        None | Some(("Z", "")) => Some(local_ms),
-        Some(("+", offset)) => Some(local_ms.saturating_sub(parse_clock(offset)?)),
-        Some(("-", offset)) => Some(local_ms + parse_clock(offset)?),
-        Some(_) => None,
-    }
-}
-
-/// Converts `YYYY-MM-DD` to Unix milliseconds.
-fn parse_date(date: &str) -> Option<u64> {
-    let [year @ 1970..=9999, month @ 1..=12, day @ 1..=31] = parse_numbers(date, '-')?[..] else {
-        return None;
-    };
-    // Count years from March, so that the leap day comes last.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
-    let unix_ms = (days - 719_469) * 86_400_000;
-    // Reject a day that the month does not have.
-    text::time(unix_ms).starts_with(date).then_some(unix_ms)
-}
-
-/// Converts `HH:MM` or `HH:MM:SS` to milliseconds.
-fn parse_clock(clock: &str) -> Option<u64> {
-    let (hour, minute, second) = match parse_numbers(clock, ':')?[..] {
-        [hour, minute] => (hour, minute, 0),
-        [hour, minute, second] => (hour, minute, second),
-        _ => return None,
-    };
-    (hour < 24 && minute < 60 && second < 60).then(|| ((hour * 60 + minute) * 60 + second) * 1000)
-}
-
-fn parse_numbers(list: &str, separator: char) -> Option<Vec<u64>> {
-    list.split(separator).map(|number| number.parse().ok()).collect()
+    // Reject a zone name such as `[Europe/Paris]`, which would be ignored.
+    let pieces = Pieces::parse(argument).ok().filter(|it| it.time_zone_annotation().is_none())?;
+    let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    let time = pieces.to_numeric_offset().unwrap_or(Offset::UTC).to_timestamp(local).ok()?;
+    Some(u64::try_from(time.as_millisecond()).unwrap_or(0))
 }
 
 #[cfg(test)]
 mod tests {
+    use lvsmesh_core::model::text;
+
     use super::*;
 
     #[test]
@@ -78,6 +50,8 @@ mod tests {
             ("2100-03-01 07:05",            Some("2100-03-01T07:05:00Z")),
             ("2024-01-01T00:30:00+01:00",   Some("2023-12-31T23:30:00Z")),
             ("2024-12-31T23:00-05:30",      Some("2025-01-01T04:30:00Z")),
+            ("1970-01-01T00:00+01:00",      Some("1970-01-01T00:00:00Z")),
+            ("2024-02-29T12:00[CET]",       None),
             ("2023-02-29",                  None),
             ("2024-13-01",                  None),
             ("2024-02-29T24:00",            None),
