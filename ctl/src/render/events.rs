@@ -5,16 +5,18 @@ use lvsmesh_proto::v1::Event;
 
 use super::time;
 
+/// Fits all but one rare kind.
+const KIND_WIDTH: usize = 19;
+
 /// Renders one line per event, with fixed column widths so that more lines can be appended. `wide` adds the event kind.
 pub(crate) fn render_events(events: &[Event], wide: bool) -> String {
-    let kind_width = Kind::ALL.iter().map(|kind| kind.name().len()).max().unwrap_or_default();
     let line = |event: &Event| {
         let Event { kind, text, .. } = event;
         let (number, mark) = match event.uncommitted {
             true => ("-".to_owned(), " (not committed)"),
             false => (event.number.to_string(), ""),
         };
-        let kind = if wide { format!("{kind:<kind_width$}  ") } else { String::new() };
+        let kind = if wide { format!("{kind:<KIND_WIDTH$}  ") } else { String::new() };
         format!("{number:>6}  {}  {kind}{text}{mark}\n", time(event.unix_ms))
     };
     events.iter().map(line).collect()
