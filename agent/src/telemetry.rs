@@ -21,7 +21,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use lvsmesh_common::otlp::{Endpoint, Exports, InvalidEnvVar, Signal};
-use lvsmesh_kernel::chain;
+use lvsmesh_core::error_chain::chain;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Meter;
 use opentelemetry::metrics::MeterProvider as _;

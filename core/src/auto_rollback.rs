@@ -1,4 +1,4 @@
-//! Decides when an unconfirmed change is rolled back. Released names call such a change *on trial*, which is
+//! Decides when an unconfirmed change is rolled back. The public API calls such a change *on trial*, which is
 //! unrelated to VIP groups on trial.
 //!
 //! *In*: the replicated state, polled on every node. *Out*: the update that the leader should propose.

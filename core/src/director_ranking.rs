@@ -60,7 +60,7 @@ pub enum Programs {
 /// The score of a director's tracked programs, processes, files and links.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Score {
-    /// Number of failing items without a weight. Older agents report 0.
+    /// Number of failing items without a weight.
     pub failing: u32,
     /// The configured `track.priority`.
     pub priority: Option<u8>,

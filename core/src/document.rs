@@ -122,7 +122,7 @@ pub fn decode_keeping_first_faults(
 
 /// Decodes a document without checking cross-field rules, or limits narrower than a value's type.
 ///
-/// Use this for documents that already passed [`decode`], so that a log entry committed by an older version stays
+/// Use this for documents that already passed [`decode`], so that a stored log entry stays
 /// readable when a rule becomes stricter.
 ///
 /// # Errors

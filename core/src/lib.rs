@@ -33,6 +33,7 @@ pub mod director_ranking;
 pub mod discovery;
 pub mod doctor;
 pub mod document;
+pub mod error_chain;
 pub mod events;
 pub mod failback;
 pub mod failover;

@@ -185,13 +185,6 @@ pub(crate) fn load_module(name: &str) -> Result<(), String> {
     Err(format!("`modprobe {name}`: {}: {}", output.status, text.trim().replace('\n', "; ")))
 }
 
-/// Joins an error and its sources: `cannot add service TCP 192.0.2.1:80: EEXIST: File exists`.
-#[must_use]
-pub fn chain(error: &dyn std::error::Error) -> String {
-    std::iter::successors(error.source(), |error| error.source())
-        .fold(error.to_string(), |text, source| format!("{text}: {source}"))
-}
-
 /// Returns the operation and object that describe `action` in a [`KernelError`].
 pub(crate) fn describe_action(action: &Action) -> (&'static str, String) {
     match action {

@@ -60,7 +60,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 pub use vip_probe::syn::send_syn;
 
-pub use error::{Errno, KernelError, chain, ipvs_missing, load_ipvs};
+pub use error::{Errno, KernelError, ipvs_missing, load_ipvs};
 use lvsmesh_core::plan::ConntrackRules;
 use lvsmesh_core::plan::forwarding::{link_sysctls, redirect_sysctls};
 use lvsmesh_core::plan::ipvs_settings::WantedGlobals;

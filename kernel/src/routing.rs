@@ -17,7 +17,8 @@ use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
 use crate::address::{Addresses, Link};
-use crate::error::{KernelError, chain};
+use crate::error::KernelError;
+use lvsmesh_core::error_chain::chain;
 
 /// `proto 77` in `ip route` and `ip rule`: one above [`crate::PROTOCOL_MARK`].
 pub(crate) const ROUTE_PROTOCOL: u8 = 0x4D;

@@ -280,7 +280,9 @@ fn choose_source_address<'a>(
 }
 
 fn to_io_error(error: &KernelError) -> io::Error {
-    error.errno().map_or_else(|| io::Error::other(crate::chain(error)), io::Error::from)
+    error
+        .errno()
+        .map_or_else(|| io::Error::other(lvsmesh_core::error_chain::chain(error)), io::Error::from)
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

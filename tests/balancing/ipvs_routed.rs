@@ -63,7 +63,7 @@ const ALL_DIRECTORS: [&str; 3] = ["lvs-1", "lvs-2", "lvs-3"];
 fn six_directors_carry_ipv4_and_ipv6_with_bird_and_frr() {
     Lab::require_ipvs();
     let fleet = RoutedFleet::start(Network::start(&[Bird, Frr, Bird, Frr10, Bird3, Frr10], 1), "");
-    // Create the interfaces in the order that release 0.2.0 used.
+    // Create the interfaces in an order that the agent does not use.
     fleet
         .network
         .lab

@@ -44,7 +44,7 @@ pub(crate) async fn linux_with_ipvs() -> Linux {
     let mut kernel = Linux::open().unwrap();
     if let Err(error) = kernel.ipvs().await {
         let hint = error.hint().unwrap_or_default();
-        panic!("{}; {hint}", lvsmesh_kernel::chain(&error));
+        panic!("{}; {hint}", lvsmesh_core::error_chain::chain(&error));
     }
     kernel
 }

@@ -29,7 +29,7 @@ use lvsmesh_kernel::{Errno, Kernel, KernelError};
 #[track_caller]
 fn assert_succeeded(action: &Action, outcome: Result<(), KernelError>) {
     if let Err(error) = outcome {
-        panic!("{action:?}: {}", lvsmesh_kernel::chain(&error));
+        panic!("{action:?}: {}", lvsmesh_core::error_chain::chain(&error));
     }
 }
 

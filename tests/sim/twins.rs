@@ -1,7 +1,7 @@
 //! Twin runs: one seeded schedule of faults and requests runs with the shortcuts of ADR 0017, and without them. The
 //! shortcuts must do no worse, apart from [`TOLERANCE`] and the trades that the manual lists.
 //!
-//! [`pools`] compares with `suspect: false`, [`crate::world::twins`] with cluster version 6, and
+//! [`pools`] compares with `suspect: false`, [`crate::world::twins`] without confirmations, and
 //! [`second_path::twins`] with a single network.
 
 mod pools;

@@ -1,4 +1,4 @@
-//! The cache of old releases and tools, which clones share.
+//! The cache of the previous release and tools, which clones share.
 
 use super::runner::run_script;
 

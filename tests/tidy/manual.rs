@@ -252,7 +252,7 @@ fn the_readmes_first_screen_has_both_scripts_and_a_tested_status() {
     assert!(read_page("docs/guides/floating-ip.md").contains(&status), "{status}");
 }
 
-/// A client that declares an old level silently gets an incomplete document.
+/// A client that declares an old level cannot change the document.
 #[test]
 fn example_clients_declare_the_current_feature_level() {
     for file in [

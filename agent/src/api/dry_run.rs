@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use lvsmesh_core::change_preview::{ProjectedState, dropped_connections, preview_ops};
 use lvsmesh_core::command::Command;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::kernel_planner::{Holdings, plan_node_holding};
 use lvsmesh_core::model::{Member, SetName};
 use lvsmesh_core::plan::NodePlan;
 use lvsmesh_core::plan::{Counters, Observed, Op, ServiceKey};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::ipvs::Ipvs;
-use lvsmesh_kernel::{Kernel as _, KernelError, Linux, Scope, chain, ipvs_missing};
+use lvsmesh_kernel::{Kernel as _, KernelError, Linux, Scope, ipvs_missing};
 use lvsmesh_proto::convert::decode_entry;
 use lvsmesh_proto::v1;
 use tokio::time::timeout;

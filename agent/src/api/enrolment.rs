@@ -6,9 +6,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::command::{Candidate, Command, Enrol, Rejection};
 use lvsmesh_core::document::sync_loop;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::{Document, NodeId, Role};
 use lvsmesh_core::pki::join_tokens::{Bearer, TokenRefusal};
-use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::{
     self as wire, EnrolRequest, EnrolResponse, EntrustRequest, EntrustResponse, Papers,
     RenewRequest, RenewResponse,

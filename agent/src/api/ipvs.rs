@@ -8,11 +8,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt as _};
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::plan::restore_ipvs_table::restore;
 use lvsmesh_core::plan::{ServiceKey, Table, TableAction, VirtualService};
 use lvsmesh_kernel::ipvs::{Connection, Connections, Ipvs};
-use lvsmesh_kernel::{Errno, KernelError, chain};
+use lvsmesh_kernel::{Errno, KernelError};
 use lvsmesh_proto::convert::InvalidIpvsEntry;
 use lvsmesh_proto::v1;
 use tokio::sync::mpsc;

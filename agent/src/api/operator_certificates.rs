@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::Command;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::text;
 use lvsmesh_core::pki::ca_rotation;
 use lvsmesh_core::pki::operators::{Operator, OperatorRole};
 use lvsmesh_core::state::State;
-use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};

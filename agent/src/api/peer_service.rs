@@ -5,10 +5,10 @@ use std::net::IpAddr;
 
 use futures_util::StreamExt;
 use lvsmesh_core::command::{Candidate, Command, Readiness};
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::failback::SAMPLE;
 use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::peer_identity::{Claim, Identified};
-use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::peer_server::Peer;
 use lvsmesh_proto::internal::v1::{self as wire, JoinRequest, JoinResponse, Verdict};
 use tonic::{Request, Response, Status, Streaming};

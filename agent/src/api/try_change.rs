@@ -9,10 +9,10 @@ use lvsmesh_core::change_preview::{
     Assignment, Findings, LiveDirectors, ProjectedState, Syn, TryPlan, TryResults,
 };
 use lvsmesh_core::command::Command;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;
-use lvsmesh_kernel::chain;
 use lvsmesh_proto::convert::{decode_entry, encode_entry};
 use lvsmesh_proto::internal::v1::{TriedCheck, TriedSyn, TryChangeRequest, TryChangeResponse};
 use lvsmesh_proto::v1;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::{Router, routing};
-use lvsmesh_kernel::chain;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_kernel::clock::raw_now;
 use sd_notify::NotifyState;
 use tokio::net::{TcpListener, TcpStream};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lvsmesh_kernel::chain;
+use lvsmesh_core::error_chain::chain;
 use tokio::sync::watch;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use lvsmesh_core::doctor::disk::run_dir_on_disk;
-use lvsmesh_kernel::chain;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_kernel::raw::raise_open_files;
 

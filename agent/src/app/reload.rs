@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use lvsmesh_kernel::chain;
+use lvsmesh_core::error_chain::chain;
 use tokio::signal::unix::Signal;
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;

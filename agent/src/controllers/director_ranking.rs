@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::director_ranking::Criterion;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::failover::{Controllers, Inquiries, Inquiry, ItemInquiries, PeerSenders};
 use lvsmesh_core::failover::{FleetView, Local, Move, NodeView, Posture, Reports, TICK};
 use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
-use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::internal::v1::FitnessReport;
 use prost::Message as _;

@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::failback::{Machine, Observation, POLL_INTERVAL, Until, Verdict, Waiting};
 use lvsmesh_core::model::{Member, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
-use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::internal::status::FailbackCondition;
 use lvsmesh_proto::v1::FailbackStatus;

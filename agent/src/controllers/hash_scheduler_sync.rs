@@ -9,13 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::kernel_planner::vip_group_of;
 use lvsmesh_core::model::{Member, SetName};
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::plan::hash_schedulers::{order_digest, servers_to_reinsert};
 use lvsmesh_core::routed_vips::OrderRank;
+use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::Ipvs;
-use lvsmesh_kernel::{KernelError, chain};
 use lvsmesh_proto::internal::v1::{OrderRequest, OrderResponse, OrderedService};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lvsmesh_core::command::Command;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::fleet_id::FleetId;
 use lvsmesh_core::membership::{self, Change, UnavailableMembers};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::version::OLDEST;
-use lvsmesh_kernel::chain;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 

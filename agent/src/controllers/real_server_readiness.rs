@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Readiness};
-use lvsmesh_kernel::chain;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_proto::internal::v1::ReportRequest;
 use tokio::sync::watch;
 use tokio::time::sleep;

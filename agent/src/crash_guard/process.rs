@@ -10,6 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::lease::Message;
 use lvsmesh_core::lease::wire::{MAX_LEN, RelinquishSender};
 use lvsmesh_core::plan::{Action, ServiceKey, TableAction};
@@ -22,7 +23,7 @@ use lvsmesh_kernel::raw::{
     VrrpSocket, VrrpSocketV6, lock_memory, set_highest_nice_priority, set_real_time_priority,
 };
 use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
-use lvsmesh_kernel::{Errno, Kernel, KernelError, Linux, chain};
+use lvsmesh_kernel::{Errno, Kernel, KernelError, Linux};
 use nix::sys::signal::{SigSet, Signal};
 
 use super::agent_process::AgentProcess;

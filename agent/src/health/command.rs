@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::Secret;
-use lvsmesh_kernel::chain;
 use nix::unistd::{User, geteuid};
 use tokio::sync::watch;
 

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::vip_engine::ReceivedAdvert;
 use lvsmesh_core::vrrp::Advert;
+use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::raw::{Received, VrrpSocket, VrrpSocketV6};
-use lvsmesh_kernel::{Errno, chain};
 
 use super::interface::Interface;
 use super::segment::{enlarge_receive_buffer, packet_limit};

@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsFd as _, BorrowedFd};
 
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::packet::{arp, ndp};
 use lvsmesh_kernel::raw::NeighbourRequestSocket;
-use lvsmesh_kernel::{Errno, KernelError, chain};
+use lvsmesh_kernel::{Errno, KernelError};
 
 /// Receive buffer size: Ethernet and IPv6 headers, a solicitation, and its options (in practice one, of 8 bytes).
 const MAX_REQUEST_LEN: usize = 256;

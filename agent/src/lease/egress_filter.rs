@@ -16,10 +16,11 @@ use std::sync::mpsc::{self, Sender};
 use std::thread::JoinHandle;
 
 use lvsmesh_core::doctor::process_privileges::GATE;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::time::Mono;
+use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::egress_filter::{EgressFilter, Guarded, Program, Slot};
 use lvsmesh_kernel::vip_netlink_socket::RouteSocket;
-use lvsmesh_kernel::{Errno, chain};
 
 use super::commands::{LeaseCommand, LeaseInputs};
 use super::realtime;

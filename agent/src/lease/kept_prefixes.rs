@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::vip_engine::remove_overlapping;
-use lvsmesh_kernel::{KernelError, chain, sysctl};
+use lvsmesh_kernel::{KernelError, sysctl};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct KeptPrefixes {

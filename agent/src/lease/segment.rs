@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::{Attach, Vip};
 use lvsmesh_core::packet::arp::{self, Mac};
 use lvsmesh_core::packet::ndp;
 use lvsmesh_core::vip_engine::AddressClaim;
 use lvsmesh_kernel::raw::{FrameListener, FrameSender, LinkTarget};
-use lvsmesh_kernel::{Errno, KernelError, chain};
+use lvsmesh_kernel::{Errno, KernelError};
 use nix::sys::socket::{getsockopt, setsockopt, sockopt};
 
 use super::arp_responder::{Responder, by_family};

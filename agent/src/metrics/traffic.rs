@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::kernel_planner::service_names_by_key;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::state::State;
-use lvsmesh_kernel::chain;
 use lvsmesh_kernel::ipvs::{Ipvs, Listing, Statistics};
 use tokio::time::Instant;
 

@@ -114,7 +114,7 @@ impl OwnerRecord {
         }
         let record: Record = serde_json::from_slice(&bytes).map_err(damaged)?;
         let mut owned = Owned { found, ..record.into() };
-        // The two files are not replaced together, and older releases ignore the marks.
+        // The two files are not replaced together.
         owned.services.retain(|key| !owned.found.services.contains(key));
         Ok(owned)
     }
@@ -171,7 +171,7 @@ struct Record {
     services: BTreeSet<Service>,
     addresses: BTreeSet<Address>,
     sysctls: BTreeMap<String, Value>,
-    /// Absent in records of earlier versions, as are the daemons.
+    /// A stored record may lack these and the daemons.
     #[serde(default)]
     timeouts: BTreeMap<TimeoutKind, Value>,
     #[serde(default)]
@@ -186,7 +186,6 @@ struct Record {
     routes: BTreeSet<Route>,
     #[serde(default)]
     marks: bool,
-    /// Written only if set, because earlier releases reject unknown fields.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     conntrack: bool,
 }

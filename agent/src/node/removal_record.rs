@@ -1,7 +1,7 @@
 //! The record that this node was removed from its fleet, which keeps it out after a reboot.
 //!
-//! Earlier releases neither read nor delete the file, so it can outlive its node. It therefore counts only for the
-//! fleet ID, epoch and node ID that it names. An unreadable record is ignored: it must never stop a member.
+//! A data directory may still have the record of an earlier membership. It therefore counts only for the fleet ID,
+//! epoch and node ID that it names. An unreadable record is ignored: it must never stop a member.
 
 use std::io;
 use std::path::{Path, PathBuf};

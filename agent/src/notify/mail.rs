@@ -8,8 +8,8 @@ use lettre::transport::smtp::authentication::{Credentials, Mechanism};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, TlsParameters};
 use lettre::transport::smtp::commands::{Data, Mail as Sender, Rcpt};
 use lettre::transport::smtp::extension::ClientId;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::{Mail, MailTls};
-use lvsmesh_kernel::chain;
 use tokio::time::timeout;
 
 use super::message::Message;

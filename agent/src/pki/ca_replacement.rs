@@ -3,12 +3,12 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::command::Command;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::pki::ca_rotation::{Authority, NodeProgress, RotationStep};
 use lvsmesh_core::pki::ca_rotation::{Next, RotationBlocker};
 use lvsmesh_core::state::State;
-use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::status::RotationPhase;
 use lvsmesh_proto::v1;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::pki::lease_keys::KeyName;
-use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::FetchLeaseKeyRequest;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::pki::ca_rotation::Rotation;
 use lvsmesh_core::state::State;
-use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::{self as wire, EntrustRequest, RenewRequest};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

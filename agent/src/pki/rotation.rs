@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::command::Command;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::pki::ca_rotation::{Next, RotationStep};
 use lvsmesh_core::pki::lease_keys::{KeyName, KeyStep, NextStep};
 use lvsmesh_core::state::State;
-use lvsmesh_kernel::chain;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;

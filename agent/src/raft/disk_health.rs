@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::Mono;
-use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::raw_now;
 use tokio::sync::watch;
 

@@ -2,8 +2,9 @@
 //!
 //! Each update reads the table from the kernel, because a previous agent or a saved firewall may have left one.
 
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::kernel_planner::BlockedVips;
-use lvsmesh_kernel::{KernelError, chain};
+use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::{delete_exclusion_table, list_exclusion_table, replace_exclusion_table};
 
 #[derive(Debug, Default, PartialEq, Eq)]

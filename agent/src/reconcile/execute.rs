@@ -1,11 +1,12 @@
 //! Executes a plan's operations in batches.
 
 use lvsmesh_core::doctor::{Check, Finding};
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::plan::ConntrackAction;
 use lvsmesh_core::plan::{
     Action, Failed, GlobalsAction, HostAction, MarksAction, Op, PathAction, TableAction, batches,
 };
-use lvsmesh_kernel::{Errno, Kernel, KernelError, chain};
+use lvsmesh_kernel::{Errno, Kernel, KernelError};
 use tracing::field::Empty;
 
 /// The remedy shown when an error has no specific hint.

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use lvsmesh_core::error_chain::chain;
+use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::RouteEvents;
 use lvsmesh_kernel::address::{Addresses, Event, Events, Link};
-use lvsmesh_kernel::{KernelError, chain};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

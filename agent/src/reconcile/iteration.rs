@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::doctor::{Check, Finding};
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::kernel_planner::{Change, IncrementalPlanner, Interfaces};
 use lvsmesh_core::kernel_planner::{
     Holdings, node_needs_table, paused_sync_warning, undeclared_address_faults,
@@ -27,7 +28,7 @@ use lvsmesh_core::plan::{
 };
 use lvsmesh_core::routed_vips::{self, GroupTable};
 use lvsmesh_core::state::State;
-use lvsmesh_kernel::{Kernel, Scope, chain, ipvs_missing};
+use lvsmesh_kernel::{Kernel, Scope, ipvs_missing};
 
 use self::found_services::FoundServices;
 use super::execute::{DEFAULT_REMEDY, Failure, describe_error, execute_ops};

@@ -8,13 +8,14 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::{NodeId, Vip, VipRoute, VipRule};
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::macvlan::{self, Device};
 use lvsmesh_kernel::prefixed_vips;
-use lvsmesh_kernel::{Errno, KernelError, chain, routing};
+use lvsmesh_kernel::{Errno, KernelError, routing};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;

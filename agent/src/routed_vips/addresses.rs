@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lvsmesh_core::command::{Announcement, Route, RouteReport};
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::health_probes::Reach;
 use lvsmesh_core::routed_vips::{Announcer, Decision, Freshness, Inputs, has_other_ready_director};
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::dummy_devices::{self, Assignment};
-use lvsmesh_kernel::{Errno, KernelError, chain};
+use lvsmesh_kernel::{Errno, KernelError};
 use tokio::time::{Instant, sleep_until};
 
 use super::task_context::RoutedContext;

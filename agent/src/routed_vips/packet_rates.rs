@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use lvsmesh_core::command::Announcement;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::plan::Sysctl;
 use lvsmesh_core::routed_vips::{GroupTable, PacketCounters, PacketMeter};
 use lvsmesh_kernel::ipvs::Ipvs;
-use lvsmesh_kernel::{chain, sysctl};
+use lvsmesh_kernel::sysctl;
 use tokio::time::sleep;
 
 use super::task_context::RoutedContext;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use lvsmesh_common::scripts::{ConfiguredScript, check_protected};
-use lvsmesh_kernel::chain;
+use lvsmesh_core::error_chain::chain;
 use nix::unistd::geteuid;
 use sd_notify::NotifyState;
 use tokio::io::AsyncReadExt as _;

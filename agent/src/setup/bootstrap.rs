@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::command::{Apply, Candidate};
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::{Document, Fleet, Member, NoQuorum, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
-use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::{JoinRequest, JoinResponse};
 use tonic::{Request, Response, Status};
 

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use lvsmesh_core::doctor::missing_addresses;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::Document;
-use lvsmesh_kernel::chain;
 use toml_edit::{DocumentMut, Item, Table, TomlError, Value};
 
 use super::config_file::{create_file, encode, read_text, replace_file};

@@ -163,7 +163,7 @@ fn clean_up_failed_join(dir: &Path, log: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_kernel::chain;
+    use lvsmesh_core::error_chain::chain;
 
     use super::*;
     use crate::tls::fingerprint::Pin;

@@ -9,8 +9,8 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::Role;
-use lvsmesh_kernel::chain;
 
 use super::config_file::{create_file, encode, read_text, replace_file};
 use super::own_address::{detect_own_address, source_address_for};

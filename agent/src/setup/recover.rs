@@ -13,10 +13,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::pki::lease_keys::LeaseKeys;
 use lvsmesh_core::state::{Inconsistent, MAX_FORMER_MEMBERS, State};
-use lvsmesh_kernel::chain;
 use lvsmesh_proto::convert::{self};
 use raft::Storage as _;
 use raft::eraftpb::{ConfState, HardState, Snapshot};

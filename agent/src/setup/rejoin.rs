@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use lvsmesh_kernel::chain;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_proto::internal::v1::RejoinRequest;
 
 use super::bootstrap::{self, BootstrapError, log_path, send_join_request};

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::plan::{Destination, ServiceKey, VirtualService};
+use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::{Ipvs, Listing, Statistics};
-use lvsmesh_kernel::{KernelError, chain};
 use lvsmesh_proto::v1;
 use tokio::sync::watch;
 

@@ -17,7 +17,7 @@ pub const SERVER_NAME: &str = "lvsmesh";
 /// Prefix of the URI with an operator's role. The URI is separate so that releases without roles ignore it and still
 /// read the name.
 const ROLE_URI_PREFIX: &str = "lvsmesh:role/";
-/// Prefix of the URI with a node's ID. The URI is separate so that earlier releases ignore it.
+/// Prefix of the URI with a node's ID.
 pub(crate) const NODE_ID_URI_PREFIX: &str = "lvsmesh:id/";
 
 const LVSMESH_URI_SCHEME: &str = "lvsmesh:";

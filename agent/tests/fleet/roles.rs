@@ -42,7 +42,7 @@ async fn external_certificate_roles_apply_on_every_agent_and_default_to_admin() 
     let n2 = fleet.start_joined_agent("n2", &["realserver"], &n1).await;
     n2.wait_for_status("a leader", |status| status.quorum && status.nodes.len() == 2).await;
 
-    // As in earlier releases, any agent forwards an operator's call.
+    // Any agent forwards an operator's call.
     let ada = fleet.issue_operator_certificate("ada");
     agent::control(&n2, Some(&ada)).apply(apply_request_with_servers([&n1, &n2])).await.unwrap();
     let tess = fleet.issue_operator_with_role("tess", "operator");

@@ -201,7 +201,7 @@ impl<'a> Group<'a> {
             Err(reason) if at.path.ends_with(".labels.weight") => {
                 Err(fault(&at.path, reason.to_string()))
             }
-            // Earlier releases ignored these spellings, so an invalid value must not fail the whole file.
+            // These spellings may be meant for another program, so an invalid value must not fail the whole file.
             Err(reason) => {
                 warnings.add(|| format!("{}: {reason}", at.path));
                 Ok(1)

@@ -1,5 +1,5 @@
 //! Rules for every key: a list has a limit, a string is not empty, and a number or duration is in its declared range.
-//! Released versions stored documents that break them, so they apply only to what a change adds, and never to the log.
+//! Stored documents may break them, so they apply only to what a change adds, and never to the log.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use crate::model::{Document, text};
 /// The keys for which an empty string is a value.
 const MAY_BE_EMPTY: [&str; 2] = ["Header.value", "Check.reply"];
 
-/// The keys that accept zero although their range starts above it. It disables `Garp.refresh`, and released versions
-/// accept it for the others.
+/// The keys that accept zero although their range starts above it. It disables `Garp.refresh`, and stored documents
+/// may have it for the others.
 const MAY_BE_ZERO: [&str; 3] = ["Garp.refresh", "Tunnel.port", "VipRule.fwmark"];
 
 /// By map and key: each fault, and by how many items the document breaks the rule there.

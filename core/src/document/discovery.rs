@@ -133,7 +133,7 @@ pub(super) fn write(discovery: &Discovery, guard: Guard) -> Value {
         Discovery::Nacos(nacos) => nacos::write(nacos),
         Discovery::Push => write_object(&PUSH_SOURCE, []),
     };
-    // Omit these keys at their defaults, because earlier versions do not support them.
+    // Omit these keys at their defaults.
     let unless_default =
         |value: Duration, default| (value != default).then(|| write_duration(value));
     let default = Guard::default();

@@ -54,7 +54,7 @@ settings! {
          `directors` and `trial`");
     Key::new("probe", Kind::Boolean,
         "Claims the addresses only if no other host answers ARP or NDP for them. Turn it off if the network answers \
-         every request. With `no_quorum: auto` or `vrrp-fallback`, that needs cluster version 10").defaults_to(literal!(true)) => probe.omit_default();
+         every request").defaults_to(literal!(true)) => probe.omit_default();
     Key::new("labels", Kind::List(&Kind::Map(&address_labels::LABEL)),
         "Labels of IPv4 addresses, as `ip address` and `ifconfig` show them. Requires `attach: address`").up_to(220)
         => labels.omit_default();
@@ -330,7 +330,7 @@ impl Document {
     /// Returns a fault for each VIP that is a member's own address. The VIPs of `current` are exempt, so that a stored
     /// document with such an address can still be changed.
     ///
-    /// Call this before proposing a change. Applying a log entry must not depend on it, because older agents lack it.
+    /// Call this before proposing a change. Applying a log entry must not depend on it, because stored entries may break it.
     #[must_use]
     pub fn added_member_addresses<'a>(
         &self,

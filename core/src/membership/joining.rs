@@ -9,7 +9,7 @@ use crate::pki::join_tokens::Token;
 pub enum JoinMode {
     /// By `[join]` in `agent.toml`.
     Automatic,
-    /// By `lvs-agent join`, which a script may run too. Agents before 0.4.0 always count as this.
+    /// By `lvs-agent join`, which a script may run too.
     Command,
     /// By `lvs-agent join --replace`.
     Replace,

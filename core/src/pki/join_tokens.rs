@@ -21,7 +21,7 @@ pub struct Token {
     pub roles: BTreeSet<Role>,
     /// Number of remaining uses.
     pub uses: u32,
-    /// Whether the token has admitted a machine and had uses left. Recorded from cluster version 7.
+    /// Whether the token has admitted a machine and had uses left.
     pub is_shared: bool,
     /// Expiry time in Unix milliseconds.
     pub end_ms: u64,

@@ -55,7 +55,7 @@ pub struct Operator {
     pub role: OperatorRole,
     /// Fingerprint of the certificate's public key.
     pub key: [u8; 32],
-    /// Time of issue in Unix milliseconds. Recorded from cluster version 8.
+    /// Time of issue in Unix milliseconds. A stored record may lack it.
     pub start_ms: Option<u64>,
     /// Expiry time in Unix milliseconds.
     pub end_ms: u64,

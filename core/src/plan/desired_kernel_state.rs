@@ -83,7 +83,7 @@ impl RealServerConfig {
             hash.update(&[0]);
             hash.update(&min.to_be_bytes());
         }
-        // Empty `paths` add no bytes, so configurations without them have the same digest as in earlier releases.
+        // Empty `paths` add no bytes, so that the digests in stored readiness reports stay valid.
         let Paths { tunnels, ports, rules, routes } = &self.paths;
         for (name, Tunnel { kind, local, number: _, checksum, ipv4, ipv6 }) in tunnels {
             hash.update(b"t");

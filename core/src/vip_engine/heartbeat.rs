@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Fields that a kind does not use are zero. A last record of kind 5 belongs to no set, and has the heartbeat's stamp in
-//! place of a token; versions before 0.6.0 skip it. The caller adds and verifies the authenticator.
+//! place of a token. The caller adds and verifies the authenticator.
 
 use std::time::Duration;
 

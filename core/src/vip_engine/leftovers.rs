@@ -47,7 +47,7 @@ impl PreviousRun {
     }
 
     /// Records the lifetime that a holder gives the IPv6 addresses of the current groups. If that exceeds the usual one,
-    /// the previous run may have had more addresses, or have been version 0.8.0, which then always uses the longest.
+    /// the previous run may have had more addresses, and so have used the longest.
     pub fn expect_lifetime(&mut self, lifetime: Duration) {
         if lifetime > FENCED_LIFETIME {
             self.lifetime = LONG_FENCED_LIFETIME;

@@ -16,7 +16,7 @@ use crate::render::upgrade as render;
 pub(crate) enum Upgrade {
     /// Show each node's version, the cluster version, and the features that need finalizing.
     Status,
-    /// Enable the new version's features. Nodes cannot be downgraded afterwards.
+    /// Enable the new version's features. Nodes cannot be downgraded to a release without them afterwards.
     Finalize {
         /// Do not prompt for confirmation. There is no prompt without a terminal.
         #[arg(short, long)]

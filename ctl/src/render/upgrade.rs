@@ -1,5 +1,6 @@
 //! Output of `lvsctl upgrade status`.
 
+use lvsmesh_core::version::OLDEST;
 use lvsmesh_proto::v1::{GetUpgradeResponse, NodeVersion};
 use serde::Serialize;
 
@@ -28,6 +29,7 @@ pub(crate) fn render_upgrade_status(status: &GetUpgradeResponse) -> String {
         [] => String::new(),
         lines => format!("available after finalizing to {latest}:\n  {}\n\n", lines.join("\n  ")),
     };
+    let downgrade_level = OLDEST.max(*cluster_version);
     let next = match blocking_nodes(status).as_slice() {
         [] => "run `lvsctl upgrade finalize`; nodes cannot be downgraded afterwards".to_owned(),
         nodes => {
@@ -35,7 +37,7 @@ pub(crate) fn render_upgrade_status(status: &GetUpgradeResponse) -> String {
         }
     };
     format!(
-        "cluster version {cluster_version}, not finalized: nodes can be downgraded to a release of feature level {cluster_version}\n\n{rows}\n\
+        "cluster version {cluster_version}, not finalized: nodes can be downgraded to a release of feature level {downgrade_level}\n\n{rows}\n\
          {pending}next: {next}\n"
     )
 }
@@ -87,7 +89,7 @@ mod tests {
             warnings: Vec::new(),
         };
         let expected = "\
-cluster version 3, not finalized: nodes can be downgraded to a release of feature level 3
+cluster version 3, not finalized: nodes can be downgraded to a release of feature level 10
 
 NODE   VERSION  COMMIT   LEVEL  STATE
 lvs-1  0.2.0    1a2b3c4      4  up to date

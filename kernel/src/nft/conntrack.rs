@@ -11,7 +11,8 @@ use lvsmesh_core::plan::{
 use serde_json::Value;
 
 use super::{Listing, apply_script, list_table};
-use crate::error::{KernelError, chain};
+use crate::error::KernelError;
+use lvsmesh_core::error_chain::chain;
 
 /// Runs just after connection tracking (`NF_IP_PRI_CONNTRACK`, -200). There `notrack` changes only packets that have no
 /// entry because they are invalid (`nft_notrack_eval`), so the machine's own rules for `ct state new`, its NAT and its

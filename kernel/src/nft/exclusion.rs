@@ -1,7 +1,6 @@
 //! The nftables table that drops clients' packets while a mandatory tracked item excludes this director.
 //!
-//! It is separate from the table of firewall marks, which an older agent would otherwise not recognize. Its chain runs
-//! before destination NAT and IPVS, so it also covers the published ports of containers.
+//! Its chain runs before destination NAT and IPVS, so it also covers the published ports of containers.
 
 use lvsmesh_core::kernel_planner::BlockedVips;
 

@@ -47,7 +47,7 @@ pub struct Received<'a> {
     pub destination: IpAddr,
     /// TTL or hop limit. Any value but 255 shows that the packet crossed a router and may be spoofed.
     pub ttl: u8,
-    /// Whether the packet has the ECN mark that identifies an lvsmesh agent's adverts (for IPv6, since 0.3.0).
+    /// Whether the packet has the ECN mark that identifies an lvsmesh agent's adverts.
     pub marked: bool,
     /// The VRRP message, without the IP header.
     pub payload: &'a [u8],

@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::kernel_planner::plan_node;
 use lvsmesh_core::model::{
     Attach, Document, Encapsulation, Fleet, Forwarding, Listen, Marking, NodeId, Pool, PortRange,
@@ -22,7 +23,7 @@ use lvsmesh_core::plan::{
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::raw::NeighbourRequestSocket;
 use lvsmesh_kernel::vip_probe::{ProbeChannels, Stream};
-use lvsmesh_kernel::{Errno, Kernel as _, Linux, Scope, chain};
+use lvsmesh_kernel::{Errno, Kernel as _, Linux, Scope};
 use lvsmesh_tests::lab::Node;
 use lvsmesh_tests::{Lab, link, scaled};
 use nix::net::if_::if_nametoindex;

@@ -9,7 +9,7 @@ use crate::fixtures::{LVS_1, TestFleet, WEB_1};
 use crate::tls::credentials::tests::TestCa as Issuer;
 
 impl Authorization {
-    /// Authorizes a request without identity headers, as agents before 0.3.0 send it.
+    /// Authorizes a request without identity headers.
     fn authorize_without_identity_headers(
         &self,
         path: &str,

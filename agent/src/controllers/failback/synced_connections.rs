@@ -8,14 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::failback::{
     Sample, check_sync_counters, check_sync_ratio, digest, lacks_sync_counters,
 };
 use lvsmesh_core::kernel_planner::service_keys;
 use lvsmesh_core::model::{Document, Member, SetName};
 use lvsmesh_core::plan::SyncRole;
+use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::{Connection, Connections, Ipvs};
-use lvsmesh_kernel::{KernelError, chain};
 use lvsmesh_proto::internal::v1::{CompareRequest, CompareResponse};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -119,11 +120,7 @@ fn unreadable(error: &KernelError) -> String {
 
 /// Returns how many entries each director reads for this request.
 pub(crate) const fn max_entries(request: &CompareRequest) -> usize {
-    match (request.accepts_partial, request.reads_more) {
-        (false, _) => usize::MAX,
-        (true, false) => MAX_ENTRIES,
-        (true, true) => MAX_ENTRIES_WITHOUT_COUNTERS,
-    }
+    if request.reads_more { MAX_ENTRIES_WITHOUT_COUNTERS } else { MAX_ENTRIES }
 }
 
 async fn request_comparison(

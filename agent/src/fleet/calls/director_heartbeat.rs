@@ -2,8 +2,8 @@
 //! quorum and has the leader's applied index.
 
 use lvsmesh_core::command::{Command, RouteReport};
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::{ReportRoutesResponse, RouteReports};
 
 use super::call_error::CallError;

@@ -66,7 +66,7 @@ impl GrpcProbe {
         let interim = InterimResponses::default();
         let channel = match http2_channel(interim.limit_http2(connection), origin, &tasks).await {
             Ok(channel) => channel,
-            Err(error) => return failed(&lvsmesh_kernel::chain(&error)),
+            Err(error) => return failed(&lvsmesh_core::error_chain::chain(&error)),
         };
         let mut client = HealthClient::new(channel).max_decoding_message_size(MAX_RESPONSE_LEN);
         let request = HealthCheckRequest { service: self.service.clone() };

@@ -1,4 +1,4 @@
-//! Stores the marks of found kernel objects beside the owner record, which older releases must still be able to read.
+//! Stores the marks of found kernel objects in a file beside the owner record.
 
 use std::collections::BTreeSet;
 use std::io;

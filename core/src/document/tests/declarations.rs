@@ -60,7 +60,7 @@ fn value_outside_the_declared_range_is_refused() {
             }
         }
     }
-    // Released versions accept these.
+    // Stored documents may have these.
     assert_eq!(accepted, ["Tunnel.port: the number 0", "VipRule.fwmark: the number 0"]);
 }
 

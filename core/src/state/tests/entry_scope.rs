@@ -83,7 +83,7 @@ fn pool_members(state: &State) -> Vec<(&str, SocketAddr)> {
 }
 
 proptest! {
-    /// Earlier releases update all pools after each entry, and must arrive at the same state.
+    /// Updating all pools after each entry must give the same state.
     #[test]
     fn updating_all_pools_changes_nothing_more(commands in prop::collection::vec(any_command(), 100)) {
         let mut fleet = two_discovered_pools();

@@ -52,14 +52,14 @@ impl From<&Check> for v1::Check {
         Self {
             kind: kind.into(),
             port: check.port.map_or(0, u32::from),
-            // Older versions lack `through` and probe the real server's address, so the default is left unset.
+            // The default is left unset, so that stored bytes and state hashes stay the same.
             only: check.only.iter().map(ToString::to_string).collect(),
             through: match check.through {
                 Through::Address => v1::CheckThrough::Unspecified,
                 Through::Vip => v1::CheckThrough::Vip,
             }
             .into(),
-            // Older versions lack `by` too, so the default is left unset.
+            // The default is left unset, so that stored bytes and state hashes stay the same.
             by: match check.by {
                 By::Director => v1::CheckBy::Unspecified,
                 By::Agent => v1::CheckBy::Agent,
@@ -72,7 +72,7 @@ impl From<&Check> for v1::Check {
             timeout_ms: to_millis(check.timeout),
             retries: Some(check.retries),
             delay_before_retry_ms: to_millis(check.delay_before_retry),
-            // Older versions lack `rise` and behave as with 1, so 1 is left unset.
+            // The default is left unset, so that stored bytes and state hashes stay the same.
             rise: if check.rise == 1 { 0 } else { check.rise },
             host: check.host.clone().unwrap_or_default(),
             verify: check.kind.is_encrypted().then_some(check.verify),

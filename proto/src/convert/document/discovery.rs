@@ -21,7 +21,7 @@ impl From<(&Discovery, Guard)> for v1::Discovery {
             Discovery::Nacos(nacos) => Source::Nacos(nacos.into()),
             Discovery::Push => Source::Push(v1::PushSource {}),
         };
-        // Older versions lack these fields, so default values are left unset.
+        // The default is left unset, so that stored bytes and state hashes stay the same.
         let unless_default =
             |duration, defaults| (duration != defaults).then(|| to_millis(duration));
         let defaults = Guard::default();

@@ -36,7 +36,7 @@ fn pool_real_servers(wire: &v1::Pool) -> Option<Value> {
     has_static_list.then(|| Value::List(wire.real_servers.iter().map(ToValue::to_value).collect()))
 }
 
-/// Merges `check` and `more_checks`. They are separate fields because older versions support only one check.
+/// Merges `check` and `more_checks`.
 fn pool_check(wire: &v1::Pool) -> Option<Value> {
     let mut checks = wire.check.iter().chain(&wire.more_checks).map(ToValue::to_value);
     if wire.more_checks.is_empty() { checks.next() } else { Some(Value::List(checks.collect())) }

@@ -43,7 +43,7 @@ impl From<&Webhook> for v1::Webhook {
             WebhookUrl::File(file) => (String::new(), file),
         };
         let format = match hook.format {
-            // Older versions lack `format`, so the default is left unset.
+            // The default is left unset, so that stored bytes and state hashes stay the same.
             WebhookFormat::Json => v1::WebhookFormat::Unspecified,
             WebhookFormat::Slack => v1::WebhookFormat::Slack,
             WebhookFormat::Teams => v1::WebhookFormat::Teams,

@@ -23,7 +23,7 @@ impl From<&Pool> for v1::Pool {
             sorry: pool.sorry_pool().unwrap_or_default().to_owned(),
             quorum: sorry.map(|sorry| sorry.quorum).unwrap_or_default(),
             hysteresis: sorry.map(|sorry| sorry.hysteresis).unwrap_or_default(),
-            // Older versions lack these fields and behave as with the defaults, so defaults are left unset.
+            // The default is left unset, so that stored bytes and state hashes stay the same.
             on_failure: match pool.on_failure {
                 OnFailure::Remove => v1::OnFailure::Unspecified,
                 OnFailure::Drain => v1::OnFailure::Drain,

@@ -96,8 +96,8 @@ impl From<internal::Readiness> for Readiness {
     }
 }
 
-/// Strings in `HealthChange.fault` that encode the kind of fault, because feature level 3 has no field for it. They are
-/// part of the stored format, and must not change with the text shown to operators.
+/// Strings in `HealthChange.fault` that encode the kind of fault. They are part of the stored format, and must not
+/// change with the text shown to operators.
 const UNPROBED_MARKER: &str = "no check has passed yet";
 const ON_AGENT_MARKER: &str = "its agent";
 

@@ -447,7 +447,6 @@ proptest! {
 
     #[test]
     fn snapshot_round_trips(state in arb_state()) {
-        // `snapshot save` of 0.2.0 rejects anything newer.
         prop_assert_eq!(decode_snapshot(&encode_snapshot(&state)), Ok(state));
     }
 

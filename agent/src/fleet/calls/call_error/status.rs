@@ -1,8 +1,8 @@
 //! Converts a [`CallError`] to a gRPC status with a code, a message, details and trailers.
 
 use lvsmesh_core::command::Rejection;
+use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::text::shorten_message;
-use lvsmesh_kernel::chain;
 use lvsmesh_proto::v1;
 use prost::Message;
 use tonic::Status;

@@ -14,12 +14,11 @@
     disable_gpg_check: true
   when: not lvsmesh_file.endswith('.deb')
 
-# Releases before 0.3.0 have no `check-config`, and exit with 2.
 - name: Validate and activate agent.toml
   ansible.builtin.shell: |
     set -e
     cd /var/cache/lvsmesh
-    lvs-agent check-config --config "$PWD/agent.toml" || [ $? = 2 ]
+    lvs-agent check-config --config "$PWD/agent.toml"
     if ! cmp -s agent.toml /etc/lvsmesh/agent.toml; then
       install -m 644 --backup=numbered agent.toml /etc/lvsmesh/agent.toml
       systemctl try-restart lvs-agent
