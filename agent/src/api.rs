@@ -1,51 +1,11 @@
 //! The gRPC server. Operators and agents share one port and one authorization table.
 
-mod address_count_check;
-mod admission;
-mod anonymous_callers;
-mod apply;
-pub mod authorization;
-mod backup;
-mod ca;
-mod change_trace;
-mod confirm_change;
-pub mod control_service;
-mod diagnostics;
-mod document_jobs;
-mod drain;
-mod drain_director;
-mod dry_run;
-mod enrolment;
-mod events;
-mod explain_weights;
-mod failover;
-mod grpc_health;
-mod handler_state;
-mod ipvs;
-mod large_requests;
-mod live_directors;
-mod node_down;
-mod operator_certificates;
-mod overrides;
-pub mod peer_service;
-mod pending_change;
-mod plan;
-mod preview_details;
-mod probe_service;
-mod push_pool_members;
-mod read_desired_state;
-mod real_server_readiness;
-mod reflection;
-mod rejoin;
-mod remove_node;
-mod removed_set_check;
-mod service_macro;
-mod set_failover;
-mod simulate;
-mod tokens;
-mod try_change;
-mod upgrade;
-mod vip_interface_check;
+mod access;
+mod changes;
+mod members;
+mod reads;
+mod server;
+mod traffic;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -59,15 +19,15 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
 
-use authorization::Authorization;
-pub(crate) use change_trace::Traces;
-use control_service::ControlService;
-use grpc_health::HealthService;
-pub use handler_state::Handles;
-use large_requests::LimitLargeRequests;
-use peer_service::PeerService;
-pub(crate) use pending_change::ChangeHandles;
-pub(crate) use push_pool_members::PoolSync;
+use access::authorization::Authorization;
+pub(crate) use changes::change_trace::Traces;
+pub(crate) use changes::pending_change::ChangeHandles;
+use server::control_service::ControlService;
+use server::grpc_health::HealthService;
+pub use server::handler_state::Handles;
+use server::large_requests::LimitLargeRequests;
+use server::peer_service::PeerService;
+pub(crate) use traffic::push_pool_members::PoolSync;
 
 use crate::raft::transport::MAX_BATCH_BYTES;
 use crate::transport::incoming_connections;
@@ -172,8 +132,10 @@ impl Api {
         };
         let health =
             HealthServer::new(HealthService::new(fleet.clone(), watch_limit, shutdown.clone()));
-        let (reflection_v1, reflection_v1alpha) =
-            (reflection::v1_service(shutdown)?, reflection::v1alpha_service(shutdown)?);
+        let (reflection_v1, reflection_v1alpha) = (
+            server::reflection::v1_service(shutdown)?,
+            server::reflection::v1alpha_service(shutdown)?,
+        );
         let builder = || Server::builder().max_concurrent_streams(MAX_CONCURRENT_STREAMS);
         let server = |builder: Server, authorization: Authorization| {
             let peers = fleet.authenticator();
@@ -213,14 +175,16 @@ impl Api {
                     .serve_with_incoming_shutdown(incoming, shutdown.cancelled())
                     .await;
             };
-            let anonymous_server = server(anonymous_callers::server_builder(), authorization)
-                .add_service(peer_with_limit(anonymous_callers::MAX_REQUEST_LEN.into()));
+            let anonymous_server =
+                server(server::anonymous_callers::server_builder(), authorization).add_service(
+                    peer_with_limit(server::anonymous_callers::MAX_REQUEST_LEN.into()),
+                );
             let incoming = incoming_connections::tls_connections_with_reserve(
                 self.listener,
                 credentials.clone(),
                 |from| is_member_address(&handles, from),
             );
-            let (certified, anonymous) = anonymous_callers::split(incoming);
+            let (certified, anonymous) = server::anonymous_callers::split(incoming);
             let serve_anonymous =
                 anonymous_server.serve_with_incoming_shutdown(anonymous, shutdown.cancelled());
             // A shutdown does not wait for anonymous callers.

@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use lvsmesh_common::text::{NOT_UTF_8, Text, Unreadable, file};
-use lvsmesh_core::kernel_planner::Interfaces;
+use lvsmesh_core::kernel_target::Interfaces;
 use lvsmesh_core::model::{NodeName, Role, text as words};
 
 pub use check_programs::Checks;

@@ -33,7 +33,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use lvsmesh_core::plan::ServiceKey;
+use lvsmesh_core::kernel_diff::ServiceKey;
 
 /// The agent's handle to its guard process: the pipe, and a copy of everything registered over it.
 ///

@@ -1,4 +1,4 @@
-//! Collects evidence for [`lvsmesh_core::data_path`] on each director that forwards.
+//! Collects evidence for [`lvsmesh_core::health::data_path`] on each director that forwards.
 //!
 //! The inputs are the director's connection table, probes that another director sends through it, and reports from the
 //! real servers' agents. The outputs are faults for the verdict and the results of `lvsctl probe`.
@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::command::Announcement;
-use lvsmesh_core::data_path::{Fault, Listener, Monitor, Server, TICK, listeners};
-use lvsmesh_core::kernel_planner::{Interfaces, ListenAddress};
+use lvsmesh_core::health::data_path::{Fault, Listener, Monitor, Server, TICK, listeners};
+use lvsmesh_core::kernel_target::{Interfaces, ListenAddress};
 use lvsmesh_core::model::{Listen, NodeName, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::raw_now;

@@ -31,7 +31,7 @@ use lvsmesh_core::discovery::last_reported_unhealthy;
 use lvsmesh_core::discovery::{
     RecentAnswers, Safeguards, Warnings, drain_for_maintenance, filter_usable_real_servers,
 };
-use lvsmesh_core::kernel_planner::{discovery_pause, servers_awaiting_setup, servers_still_needed};
+use lvsmesh_core::kernel_target::{discovery_pause, servers_awaiting_setup, servers_still_needed};
 use lvsmesh_core::model::text::shorten_message;
 use lvsmesh_core::model::{Discovery, Guard, PoolSource, RealServer};
 use lvsmesh_core::state::State;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
-use lvsmesh_core::kernel_planner::plan_node;
+use lvsmesh_core::kernel_target::plan_node;
 use lvsmesh_core::model::{
     Attach, Checksum, Coexist, Document, Fleet, NodeId, Pool, RealServer, Role, Service, SetName,
     Vip, Vrrp, VrrpVersion,

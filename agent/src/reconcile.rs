@@ -1,7 +1,7 @@
 //! The reconcile loop, which makes this machine's kernel match its plan.
 //!
 //! The loop watches the applied state, the tenures and kernel events. It changes the kernel, updates the ownership
-//! record and publishes a report. [`lvsmesh_core::plan`] decides what to change, and this module decides when.
+//! record and publishes a report. [`lvsmesh_core::kernel_diff`] decides what to change, and this module decides when.
 //!
 //! Each round observes, diffs, records ownership, executes and reads back (`iteration.rs`). `table_cache.rs` limits how
 //! much of the IPVS table is read, `execute.rs` runs the operations, and `interface_monitor.rs` watches kernel events.
@@ -32,7 +32,7 @@ use iteration::RoundRunner;
 use iteration::found_services::DELETION_POLL_INTERVAL;
 pub(crate) use iteration::interface_fault;
 use lvsmesh_core::doctor::former_member_hint;
-use lvsmesh_core::kernel_planner::Interfaces;
+use lvsmesh_core::kernel_target::Interfaces;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::Kernel;

@@ -32,9 +32,9 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::command::{Drain, Override, Place, Verdict};
 use lvsmesh_core::failover::Loss;
-use lvsmesh_core::kernel_planner;
+use lvsmesh_core::health::service_health::Level;
+use lvsmesh_core::kernel_target;
 use lvsmesh_core::model::{Member, NodeId, PoolIndex};
-use lvsmesh_core::service_health::Level;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::internal::v1::SelfResponse;
@@ -78,13 +78,13 @@ fn fleet_status_at(
     let leader = leader_with_quorum.or_else(|| last_known_leader(responses));
     let node_name =
         |id: NodeId| state.member(id).map_or(String::new(), |member| member.name.clone());
-    let mut services = kernel_planner::explain(state);
+    let mut services = kernel_target::explain(state);
     let (facts, impact) = (
         verdict_facts(state, responses, leader_with_quorum.is_some()),
         FailureImpact::new(state, &raft.voters, responses),
     );
     let mut critical_nodes = critical_real_server_nodes(state, &services);
-    services.extend(kernel_planner::explain_trials(state));
+    services.extend(kernel_target::explain_trials(state));
     let pools = PoolIndex::new(state.document());
     let to_service_status = |view| v1::ServiceStatus {
         pending_checks: count_unchecked_real_servers(view, &pools, state, raft, responses),

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
 use lvsmesh_core::document::changes;
-use lvsmesh_core::kernel_planner::Holdings;
-use lvsmesh_core::kernel_planner::{IncrementalPlanner, explain, plan_node};
+use lvsmesh_core::kernel_diff::{Extent, Observed, Owned, diff, diff_within};
+use lvsmesh_core::kernel_target::Holdings;
+use lvsmesh_core::kernel_target::{IncrementalPlanner, explain, plan_node};
 use lvsmesh_core::model::{
     Attach, Document, Fleet, NodeId, Pool, PoolSource, RealServer, Role, Service, Vip,
 };
-use lvsmesh_core::plan::{Extent, Observed, Owned, diff, diff_within};
 use lvsmesh_core::state::State;
 
 const SERVICES: u16 = 2277;

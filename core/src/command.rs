@@ -22,7 +22,7 @@ pub use route_report::{Announcement, Export, Route, RouteReport};
 pub use slow_start::{FULL_WEIGHT_TENTHS, SlowStartStep};
 
 use crate::events::Fact;
-use crate::fleet_id::FleetId;
+use crate::fleet::fleet_id::FleetId;
 use crate::health::Unhealthy;
 use crate::model::{Document, DocumentDelta, NodeId, NodeName, RealServer, Role};
 use crate::pki::ca_rotation::RotationStep;
@@ -64,9 +64,9 @@ pub enum Command {
     /// Record changes in the leader's health check results.
     Health(Vec<HealthChange>),
     /// Advance the slow start of real servers.
-    Shares(Vec<SlowStartStep>),
+    SlowStart(Vec<SlowStartStep>),
     /// Update dynamic weights.
-    Ratings(Vec<DynamicWeight>),
+    DynamicWeights(Vec<DynamicWeight>),
     /// Record a new result or status of a discovery source.
     Discovered(Discovered),
     /// Drain or undrain real servers.
@@ -84,7 +84,7 @@ pub enum Command {
     Override {
         places: Vec<Place>,
         /// The override to set; `None` removes it.
-        said: Option<Override>,
+        value: Option<Override>,
     },
     /// Remove expired overrides.
     EndOverrides {
@@ -109,20 +109,18 @@ pub enum Command {
     /// Change the desired state, and roll the change back unless it is confirmed.
     ///
     /// The change is committed. Trying a change before its commit (`change_preview/trying.rs`) does not use this entry.
-    Try(TentativeChange),
+    ApplyPending(UnconfirmedChange),
     /// Confirm or roll back the pending change, or record its remaining time.
-    ///
-    /// This trial is that of a change that awaits confirmation, not that of a VIP group (`vips[].trial`).
-    Trial {
+    Confirmation {
         /// The revision that awaits confirmation.
         revision: u64,
-        fate: ConfirmationUpdate,
+        update: ConfirmationUpdate,
     },
     /// Record the leader's observations of the fleet.
-    Seen(Vec<Fact>),
+    Observed(Vec<Fact>),
     /// Execute an operator's request, and add it to the audit log if it succeeds.
-    Asked {
-        act: AuditRecord,
+    Audited {
+        record: AuditRecord,
         /// `None` if the action does not go through the log, such as a failover.
         command: Option<Box<Self>>,
     },
@@ -182,13 +180,13 @@ pub struct Amend {
 
 /// A change of the desired state that is rolled back unless it is confirmed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TentativeChange {
+pub struct UnconfirmedChange {
     pub amend: Amend,
     /// The confirmation timeout, in milliseconds.
     pub within_ms: u64,
     /// Names of the services, and of VIP groups as `vips/NAME`, that were healthy before the change. If one of them
     /// keeps failing for a grace period, the change is rolled back early.
-    pub well: Vec<String>,
+    pub healthy_before: Vec<String>,
 }
 
 /// A machine that requests to join the fleet.
@@ -224,11 +222,11 @@ pub struct Enrol {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Readiness {
     pub node: NodeId,
-    /// Identifies the network settings that the report refers to: [`crate::plan::RealServerConfig::digest`].
+    /// Identifies the network settings that the report refers to: [`crate::kernel_diff::RealServerConfig::digest`].
     pub digest: u64,
     /// `None` if the settings are applied and verified; otherwise a one-line reason.
     pub fault: Option<String>,
-    /// The fault, if any, of each VIP, tunnel, port, rule and route, by [key](crate::plan::RealServerConfig::items).
+    /// The fault, if any, of each VIP, tunnel, port, rule and route, by [key](crate::kernel_diff::RealServerConfig::items).
     /// This replaces `fault`, so that a fault affects only the services that use the item. If
     /// `None`, `fault` applies to all items.
     pub items: Option<BTreeMap<u64, Option<String>>>,
@@ -348,10 +346,8 @@ pub enum Rejection {
     #[error("the limit of {MAX_TOKENS} join tokens is reached")]
     TooManyTokens,
     /// The revision was already confirmed or rolled back, or never awaited confirmation.
-    ///
-    /// This trial is that of a change, not that of a VIP group (`vips[].trial`).
     #[error("revision {revision} is not awaiting confirmation")]
-    NotOnTrial { revision: u64 },
+    NotPending { revision: u64 },
     #[error("node `{name}` is the fleet's last voter and cannot be removed")]
     LastVoter { name: String },
 }

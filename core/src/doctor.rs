@@ -31,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use finding::{Check, Finding, Severity};
 pub use node_roles::Purpose;
 
-use crate::plan::Address;
+use crate::kernel_diff::Address;
 use clocks::{Drift, Offset};
 use disk::Disk;
 use modules::Presence;

@@ -9,6 +9,8 @@
 mod claim_progress;
 mod controller;
 mod controllers;
+pub mod director_ranking;
+pub mod failback;
 mod failback_target;
 mod handover;
 mod inquiry;

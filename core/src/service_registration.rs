@@ -9,9 +9,9 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use crate::kernel_planner::{ServiceView, explain};
+use crate::health::service_health::{Facts, Level, Reason, Verdict};
+use crate::kernel_target::{ServiceView, explain};
 use crate::model::{Listen, Marking, Protocol, Publication, Registry, Service};
-use crate::service_health::{Facts, Level, Reason, Verdict};
 use crate::state::State;
 
 /// A registry entry: one service on one of its addresses.

@@ -17,6 +17,7 @@ pub mod hand_back_requests;
 mod master;
 pub mod no_quorum_fallback;
 pub mod packet;
+pub mod trial_observer;
 pub mod virtual_router;
 
 pub use foreign_master_coexistence::Coexist;

@@ -37,118 +37,78 @@ macro_rules! commands {
     };
 }
 
-mod apply;
-mod auth;
-mod ca;
+mod access;
+mod changes;
 mod completion;
-mod confirm;
-mod conflict_backoff;
-mod context;
-mod debug;
-mod diff;
-mod doctor;
-mod drain;
 mod duration;
-mod edit;
-mod edit_object_fields;
-mod events;
-mod explain;
-mod export;
-mod failover;
-mod fleet;
-mod get;
-mod history;
-mod import;
-mod ipvs;
-mod key_help;
-mod lint;
-mod login;
-mod node;
-mod open_ui;
-mod operator;
-mod overrides;
-mod plan;
-mod pool;
-mod probe;
+mod inspect;
+mod interop;
+mod objects;
+mod operations;
 mod prompt;
-mod realserver;
-mod rollback;
-mod service;
-mod simulate;
-mod snapshot;
-mod snmp;
-mod status;
-mod submit_revision;
-mod token;
-mod top;
-mod trace;
-mod upgrade;
-mod version;
-mod vip;
-mod watch;
 
 // In the order of the reference.
 commands! {
     Command {
-        Lint(lint::Lint),
-        Simulate(simulate::Simulate),
-        Plan(plan::Plan),
-        Apply(apply::Apply),
-        Confirm(confirm::Confirm),
-        Get(get::Get),
-        Edit(edit::Edit),
-        Diff(diff::Diff),
-        Rollback(rollback::Rollback),
+        Lint(changes::lint::Lint),
+        Simulate(changes::simulate::Simulate),
+        Plan(changes::plan::Plan),
+        Apply(changes::apply::Apply),
+        Confirm(changes::confirm::Confirm),
+        Get(changes::get::Get),
+        Edit(changes::edit::Edit),
+        Diff(changes::diff::Diff),
+        Rollback(changes::rollback::Rollback),
         #[command(subcommand)]
-        Pool(pool::Pool),
+        Pool(objects::pool::Pool),
         #[command(subcommand)]
-        Service(service::Service),
+        Service(objects::service::Service),
         #[command(subcommand)]
-        Realserver(realserver::Realserver),
-        Drain(drain::Drain),
-        Undrain(drain::Undrain),
-        Override(overrides::Override),
-        Status(status::Status),
-        Top(top::Top),
-        Open(open_ui::Open),
-        Snmp(snmp::Snmp),
-        Explain(explain::Explain),
-        Probe(probe::Probe),
-        Doctor(doctor::Doctor),
+        Realserver(objects::realserver::Realserver),
+        Drain(operations::drain::Drain),
+        Undrain(operations::drain::Undrain),
+        Override(operations::overrides::Override),
+        Status(inspect::status::Status),
+        Top(inspect::top::Top),
+        Open(inspect::open_ui::Open),
+        Snmp(interop::snmp::Snmp),
+        Explain(inspect::explain::Explain),
+        Probe(inspect::probe::Probe),
+        Doctor(inspect::doctor::Doctor),
         #[command(subcommand)]
-        Debug(debug::Debug),
+        Debug(inspect::debug::Debug),
         #[command(subcommand)]
-        Ipvs(ipvs::Ipvs),
+        Ipvs(inspect::ipvs::Ipvs),
         #[command(subcommand)]
-        Node(node::Node),
+        Node(operations::node::Node),
         #[command(subcommand)]
-        Token(token::Token),
+        Token(access::token::Token),
         #[command(subcommand)]
-        Ca(ca::Ca),
+        Ca(access::ca::Ca),
         #[command(subcommand)]
-        Operator(operator::Operator),
-        Failover(failover::Failover),
+        Operator(access::operator::Operator),
+        Failover(operations::failover::Failover),
         #[command(subcommand)]
-        Vip(vip::Vip),
+        Vip(objects::vip::Vip),
         #[command(subcommand)]
-        Fleet(fleet::Fleet),
+        Fleet(objects::fleet::Fleet),
         #[command(subcommand)]
-        Import(import::Import),
+        Import(interop::import::Import),
         #[command(subcommand)]
-        Export(export::Export),
+        Export(interop::export::Export),
         #[command(subcommand)]
-        Snapshot(snapshot::Snapshot),
+        Snapshot(changes::snapshot::Snapshot),
         #[command(subcommand)]
-        Upgrade(upgrade::Upgrade),
-        History(history::History),
-        Trace(trace::Trace),
-        Events(events::Events),
+        Upgrade(operations::upgrade::Upgrade),
+        History(changes::history::History),
+        Trace(inspect::trace::Trace),
+        Events(inspect::events::Events),
         #[command(subcommand)]
-        Auth(auth::Auth),
-        Login(login::Login),
+        Auth(access::auth::Auth),
+        Login(access::login::Login),
         #[command(subcommand)]
-        Context(context::Context),
+        Context(access::context::Context),
         Completion(completion::Completion),
-        Version(version::Version),
+        Version(inspect::version::Version),
     }
 }

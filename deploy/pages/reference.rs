@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Arg, Command};
-use lvsmesh_core::change_preview::{Impact, key_impact};
+use lvsmesh_core::change::preview::{Impact, key_impact};
 use lvsmesh_core::document::{DOCUMENT, Key, Kind, Object};
 use lvsmesh_core::model::text;
 

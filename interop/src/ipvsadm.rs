@@ -9,7 +9,7 @@ pub mod normalize;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-use lvsmesh_core::plan::ServiceSpec;
+use lvsmesh_core::kernel_diff::ServiceSpec;
 use lvsmesh_proto::v1::{IpvsDestination, IpvsService};
 
 use normalize::Rule;

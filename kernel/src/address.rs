@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 pub use events::{Event, Events};
 use futures_util::StreamExt;
-use lvsmesh_core::plan::Address;
-use lvsmesh_core::plan::forwarding::DUMMY;
+use lvsmesh_core::kernel_diff::Address;
+use lvsmesh_core::kernel_diff::forwarding::DUMMY;
 use netlink_packet_core::{
     NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
 };

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use lvsmesh_core::doctor::modules;
 use lvsmesh_core::doctor::process_privileges::PRIVILEGES;
-use lvsmesh_core::plan::firewall_marks::TABLE;
-use lvsmesh_core::plan::forwarding::TunnelKind;
-use lvsmesh_core::plan::{
+use lvsmesh_core::kernel_diff::firewall_marks::TABLE;
+use lvsmesh_core::kernel_diff::forwarding::TunnelKind;
+use lvsmesh_core::kernel_diff::{
     Action, GlobalsAction, HostAction, MarksAction, PathAction, ServiceKey, TableAction,
 };
-use lvsmesh_core::plan::{CONNTRACK_TABLE, ConntrackAction};
+use lvsmesh_core::kernel_diff::{CONNTRACK_TABLE, ConntrackAction};
 pub use nix::errno::Errno;
 
 /// A request to the kernel that did not succeed.
@@ -155,7 +155,7 @@ const ADD_PORT: &str = "add GUE port";
 const ADD_ROUTE: &str = "add route";
 
 /// Returns the error for a kernel without IPVS, for callers that need
-/// [`Observed::table`](lvsmesh_core::plan::Observed::table) and found none.
+/// [`Observed::table`](lvsmesh_core::kernel_diff::Observed::table) and found none.
 #[must_use]
 pub fn ipvs_missing() -> KernelError {
     KernelError::IpvsMissing
@@ -278,7 +278,8 @@ impl std::fmt::Display for ServiceLabel {
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_core::plan::forwarding::{GuePort, Tunnel};
+    use lvsmesh_core::error_chain::chain;
+    use lvsmesh_core::kernel_diff::forwarding::{GuePort, Tunnel};
 
     use super::*;
 

@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use lvsmesh_core::model::Scheduler;
-use lvsmesh_core::plan::ipvs_settings::Timeouts;
-use lvsmesh_core::plan::{
+use lvsmesh_core::kernel_diff::ipvs_settings::Timeouts;
+use lvsmesh_core::kernel_diff::{
     Action, Address, Destination, Globals, GlobalsAction, HostAction, MarksAction, Method,
     Observed, ServiceKey, ServiceSpec, SyncDaemon, Sysctl, Table, TableAction, VirtualService,
 };
-use lvsmesh_core::plan::{ConntrackAction, ConntrackRules, ObservedConntrack};
-use lvsmesh_core::plan::{firewall_marks, forwarding};
+use lvsmesh_core::kernel_diff::{ConntrackAction, ConntrackRules, ObservedConntrack};
+use lvsmesh_core::kernel_diff::{firewall_marks, forwarding};
+use lvsmesh_core::model::Scheduler;
 
 use crate::error::{Errno, KernelError, describe_action};
 use crate::{Kernel, Scope};

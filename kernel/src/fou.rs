@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use lvsmesh_core::plan::PathAction;
-use lvsmesh_core::plan::forwarding::GuePort;
+use lvsmesh_core::kernel_diff::PathAction;
+use lvsmesh_core::kernel_diff::forwarding::GuePort;
 use neli::genl::Nlattr;
 use neli::types::Buffer;
 use nix::errno::Errno;

@@ -13,12 +13,12 @@ use std::net::SocketAddr;
 use codec::{Attributes, Malformed};
 pub use connections::{Connection, Connections};
 use consistent_dump::dump_consistently;
-pub use lvsmesh_core::plan::ipvs_settings::Timeouts;
-use lvsmesh_core::plan::{
+pub use lvsmesh_core::kernel_diff::ipvs_settings::Timeouts;
+use lvsmesh_core::kernel_diff::{
     Action, Counters, Destination, GlobalsAction, ServiceKey, ServiceSpec, Table, TableAction,
     VirtualService,
 };
-pub use lvsmesh_core::plan::{SyncDaemon, SyncRole};
+pub use lvsmesh_core::kernel_diff::{SyncDaemon, SyncRole};
 use nix::errno::Errno;
 use socket::{Failure, MAX_BATCH_LEN, MAX_DUMP_ATTEMPTS, Request, Socket};
 pub use statistics::Statistics;

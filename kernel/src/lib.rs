@@ -1,7 +1,7 @@
 //! The kernel interface of lvsmesh: reads and changes one machine's kernel state through netlink, raw sockets and
 //! sysctls.
 //!
-//! This crate makes no decisions. It performs each [`Action`] that [`lvsmesh_core::plan`] produces. It has two main
+//! This crate makes no decisions. It performs each [`Action`] that [`lvsmesh_core::kernel_diff`] produces. It has two main
 //! users:
 //!
 //! - The reconciler uses the [`Kernel`] trait. [`Linux`] is the real implementation. [`fake::FakeKernel`] is an
@@ -61,10 +61,10 @@ use std::time::Duration;
 pub use vip_probe::syn::send_syn;
 
 pub use error::{Errno, KernelError, ipvs_missing, load_ipvs};
-use lvsmesh_core::plan::ConntrackRules;
-use lvsmesh_core::plan::forwarding::{link_sysctls, redirect_sysctls};
-use lvsmesh_core::plan::ipvs_settings::WantedGlobals;
-use lvsmesh_core::plan::{
+use lvsmesh_core::kernel_diff::ConntrackRules;
+use lvsmesh_core::kernel_diff::forwarding::{link_sysctls, redirect_sysctls};
+use lvsmesh_core::kernel_diff::ipvs_settings::WantedGlobals;
+use lvsmesh_core::kernel_diff::{
     Action, Address, NodePlan, Observed, Owned, ServiceKey, ServiceSpec, Sysctl, Table,
 };
 pub use netlink_backend::Linux;

@@ -4,8 +4,8 @@
 //! qdisc and cannot send. The lease thread sends ARP, neighbour advertisements and adverts on the parent interface,
 //! where the egress filter applies.
 
-use lvsmesh_core::plan::Sysctl;
-use lvsmesh_core::plan::forwarding::DUMMY;
+use lvsmesh_core::kernel_diff::Sysctl;
+use lvsmesh_core::kernel_diff::forwarding::DUMMY;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{

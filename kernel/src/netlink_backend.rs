@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::plan::{
+use lvsmesh_core::kernel_diff::{
     Action, Globals, HostAction, MarksAction, Observed, ServiceKey, ServiceSpec, Sysctl, Table,
 };
-use lvsmesh_core::plan::{ConntrackRules, IPV6_FORWARDING_SYSCTL, advertisement_sysctls};
+use lvsmesh_core::kernel_diff::{ConntrackRules, IPV6_FORWARDING_SYSCTL, advertisement_sysctls};
 
 use crate::address::Addresses;
 use crate::error::{Errno, KernelError};

@@ -15,8 +15,8 @@ use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::process::{Output, Stdio};
 
+use lvsmesh_core::kernel_diff::firewall_marks::{MarkRule, Marks, ObservedMarks, TABLE};
 use lvsmesh_core::model::{PortRange, Protocol};
-use lvsmesh_core::plan::firewall_marks::{MarkRule, Marks, ObservedMarks, TABLE};
 use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::{fs, io};
 
-use lvsmesh_core::kernel_planner::parse_socket;
+use lvsmesh_core::kernel_target::parse_socket;
 
 /// A process name and PID.
 pub type Program = (String, u32);

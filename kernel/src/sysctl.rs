@@ -7,7 +7,7 @@ use std::fs;
 use std::io::{ErrorKind, Write};
 use std::path::PathBuf;
 
-use lvsmesh_core::plan::Sysctl;
+use lvsmesh_core::kernel_diff::Sysctl;
 
 use crate::error::{Errno, KernelError};
 

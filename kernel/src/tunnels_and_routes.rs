@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use lvsmesh_core::model::Protocol;
-use lvsmesh_core::plan::PathAction;
-use lvsmesh_core::plan::forwarding::{
+use lvsmesh_core::kernel_diff::PathAction;
+use lvsmesh_core::kernel_diff::forwarding::{
     ObservedPaths, PRIORITY, Route, Rule, SeenTunnel, TABLES, Tunnel, TunnelKind,
 };
+use lvsmesh_core::model::Protocol;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST};
 use netlink_packet_route::link::{
     GreIOFlags, InfoData, InfoGre, InfoGre6, InfoIpTunnel, InfoKind, Ip6TunnelFlags, LinkAttribute,

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ipnet::IpNet;
-use lvsmesh_core::health_probes::{ForwardingPath, wrap};
+use lvsmesh_core::health::probes::{ForwardingPath, wrap};
 use lvsmesh_core::model::Forwarding;
 use nix::errno::Errno;
 use socket2::{Domain, Socket, Type};

@@ -1,7 +1,7 @@
 //! Combinations of scheduler, protocol, persistence and slow start, each with an operation, under traffic from many
 //! client addresses. No new client may be refused.
 //!
-//! `core/src/kernel_planner/tests/combined.rs` has every pair of features.
+//! `core/src/kernel_target/tests/combined.rs` has every pair of features.
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};

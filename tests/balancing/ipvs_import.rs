@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{self, Apply, Candidate, HealthChange};
 use lvsmesh_core::document::{self, Value};
-use lvsmesh_core::kernel_planner::plan_node;
+use lvsmesh_core::kernel_diff::{NodePlan, Observed, Owned, Table, diff};
+use lvsmesh_core::kernel_target::plan_node;
 use lvsmesh_core::model::{NodeId, Role};
-use lvsmesh_core::plan::{NodePlan, Observed, Owned, Table, diff};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::Linux;
 use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};

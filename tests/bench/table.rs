@@ -30,12 +30,12 @@ use lvsmesh_agent::node::owned_kernel_objects::OwnerRecord;
 use lvsmesh_agent::raft::Applied;
 use lvsmesh_agent::reconcile::{self, KERNEL_EVENT_CAPACITY, NodeReport, Reconciler};
 use lvsmesh_core::command::{Apply, Candidate, Command};
-use lvsmesh_core::kernel_planner::plan_node;
+use lvsmesh_core::kernel_diff::{ServiceKey, Table};
+use lvsmesh_core::kernel_target::plan_node;
 use lvsmesh_core::model::{
     Attach, Checksum, Coexist, Document, Fleet, NodeId, Pool, RealServer, Role, Service, Vip, Vrrp,
     VrrpVersion,
 };
-use lvsmesh_core::plan::{ServiceKey, Table};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::Linux;
 use lvsmesh_tests::link;
@@ -436,7 +436,7 @@ fn benchmark_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
             let (_events_tx, events) = mpsc::channel(KERNEL_EVENT_CAPACITY);
             let reconciler = Reconciler {
                 routing: watch::channel(reconcile::routing::Faults::default()).1,
-                interfaces: lvsmesh_core::kernel_planner::Interfaces::default(),
+                interfaces: lvsmesh_core::kernel_target::Interfaces::default(),
                 own: NodeId(1),
                 kernel: Linux::open().unwrap(),
                 record,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use lvsmesh_core::plan::{Action, Address, HostAction, Sysctl};
+use lvsmesh_core::kernel_diff::{Action, Address, HostAction, Sysctl};
 use lvsmesh_kernel::fake::FakeKernel;
 use lvsmesh_kernel::{Errno, Kernel, Linux, Scope, sysctl};
 

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use lvsmesh_core::kernel_diff::{Destination, Method, TableAction};
 use lvsmesh_core::model::Encapsulation;
-use lvsmesh_core::plan::{Destination, Method, TableAction};
 use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::ipvs::{Ipvs, SyncDaemon, SyncRole, Timeouts};
 

@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::process::Command;
 use std::time::Duration;
 
-use lvsmesh_core::model::{PortRange, Protocol};
-use lvsmesh_core::plan::CONNTRACK_TABLE;
-use lvsmesh_core::plan::ServiceKey;
-use lvsmesh_core::plan::{
+use lvsmesh_core::kernel_diff::CONNTRACK_TABLE;
+use lvsmesh_core::kernel_diff::ServiceKey;
+use lvsmesh_core::kernel_diff::{
     ConntrackAction, ConntrackRules, ObservedConntrack, Selector, SourceNatRule,
 };
+use lvsmesh_core::model::{PortRange, Protocol};
 use lvsmesh_kernel::fake::FakeKernel;
 use lvsmesh_kernel::{Kernel, Linux, Scope};
 use tokio::time::timeout;

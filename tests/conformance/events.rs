@@ -4,7 +4,7 @@ use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use lvsmesh_core::plan::{Address, HostAction};
+use lvsmesh_core::kernel_diff::{Address, HostAction};
 use lvsmesh_kernel::address::{Addresses, Event, Events};
 use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 use lvsmesh_kernel::{Errno, Kernel, Linux, Scope};

@@ -4,8 +4,10 @@
 use std::net::SocketAddr;
 use std::sync::mpsc;
 
+use lvsmesh_core::kernel_diff::{
+    Action, Destination, Method, ServiceKey, ServiceSpec, TableAction,
+};
 use lvsmesh_core::model::{Encapsulation, Protocol, TunnelChecksum};
-use lvsmesh_core::plan::{Action, Destination, Method, ServiceKey, ServiceSpec, TableAction};
 use lvsmesh_kernel::ipvs::{Ipvs, SyncDaemon, SyncRole, Timeouts};
 
 use crate::ipvs::{dr_destination, service_spec, tcp_service};

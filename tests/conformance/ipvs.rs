@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use lvsmesh_core::kernel_diff::{Destination, Method, ServiceKey, ServiceSpec, Table, TableAction};
 use lvsmesh_core::model::{Encapsulation, Protocol, Scheduler};
-use lvsmesh_core::plan::{Destination, Method, ServiceKey, ServiceSpec, Table, TableAction};
 use lvsmesh_kernel::fake::FakeKernel;
 use lvsmesh_kernel::{Errno, Kernel, KernelError, Linux, Scope};
 

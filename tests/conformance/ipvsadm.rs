@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
+use lvsmesh_core::kernel_diff::{Destination, Method, ServiceKey, ServiceSpec, TableAction};
 use lvsmesh_core::model::{Encapsulation, TunnelChecksum};
-use lvsmesh_core::plan::{Destination, Method, ServiceKey, ServiceSpec, TableAction};
 
 use crate::ipvs::{
     dr_destination, kinds_of_service, linux_with_ipvs, read_table, service_spec, tcp_service,

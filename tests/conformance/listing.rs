@@ -3,7 +3,7 @@
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-use lvsmesh_core::plan::{HostAction, TableAction};
+use lvsmesh_core::kernel_diff::{HostAction, TableAction};
 
 use crate::ipvs::{dr_destination, linux_with_ipvs, service_spec, tcp_service};
 use crate::ipvsadm::ipvsadm;

@@ -23,7 +23,7 @@ mod routes;
 
 use std::net::SocketAddr;
 
-use lvsmesh_core::plan::Action;
+use lvsmesh_core::kernel_diff::Action;
 use lvsmesh_kernel::{Errno, Kernel, KernelError};
 
 #[track_caller]

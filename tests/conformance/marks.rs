@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
+use lvsmesh_core::kernel_diff::MarksAction;
+use lvsmesh_core::kernel_diff::firewall_marks::{MarkRule, Marks, ObservedMarks};
 use lvsmesh_core::model::{PortRange, Protocol};
-use lvsmesh_core::plan::MarksAction;
-use lvsmesh_core::plan::firewall_marks::{MarkRule, Marks, ObservedMarks};
 use lvsmesh_kernel::fake::FakeKernel;
 use lvsmesh_kernel::{Kernel, Linux, Scope};
 

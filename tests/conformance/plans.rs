@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use lvsmesh_core::model::{Encapsulation, Protocol};
-use lvsmesh_core::plan::{
+use lvsmesh_core::kernel_diff::{
     Action, Destination, Method, NodePlan, Observed, Op, Owned, ServiceKey, ServiceSpec, Table,
     TableAction, VirtualService, batches, diff,
 };
+use lvsmesh_core::model::{Encapsulation, Protocol};
 use lvsmesh_kernel::fake::FakeKernel;
 use lvsmesh_kernel::{Errno, Kernel};
 use proptest::collection::btree_map;

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use lvsmesh_core::kernel_diff::forwarding::Route;
 use lvsmesh_core::model::VipRoute;
-use lvsmesh_core::plan::forwarding::Route;
 use lvsmesh_kernel::RouteEvents;
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::gateway::gateways;

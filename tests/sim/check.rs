@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lvsmesh_core::kernel_planner;
+use lvsmesh_core::kernel_target;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 
@@ -193,7 +193,7 @@ impl InvariantChecker {
         let (Some(state), [holder]) = (newest, holders.as_slice()) else {
             return Err(Violation::new(format!("{holders:?} hold, long after all was mended")));
         };
-        let plan = kernel_planner::plan_node(state, *holder, true);
+        let plan = kernel_target::plan_node(state, *holder, true);
         if plan.table.len() != state.document().services.len() {
             return Err(Violation::new(format!("holder {holder} would not forward")));
         }

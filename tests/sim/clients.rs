@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::command::{Amend, Apply, AuditRecord, Command, Outcome, TentativeChange};
+use lvsmesh_core::command::{Amend, Apply, AuditRecord, Command, Outcome, UnconfirmedChange};
 use lvsmesh_core::model::DocumentDelta;
 use lvsmesh_core::state::State;
 
@@ -112,7 +112,7 @@ impl Clients {
         };
         let (author, from, what) = (format!("operator/{client}"), String::new(), String::new());
         let act = AuditRecord { author, from, unix_ms: 0, what, request };
-        Some(Command::Asked { act, command: Some(Box::new(pending.command.clone())) })
+        Some(Command::Audited { record: act, command: Some(Box::new(pending.command.clone())) })
     }
 
     /// Builds a change with a unique document. Some changes await confirmation.
@@ -131,10 +131,10 @@ impl Clients {
         }
         let amendment = DocumentDelta::between(state.document(), &document);
         let amend = Amend { base: state.revision(), amendment, author, message, unix_ms: 0 };
-        Command::Try(TentativeChange {
+        Command::ApplyPending(UnconfirmedChange {
             amend,
             within_ms: self.rng.in_range(100..800),
-            well: Vec::new(),
+            healthy_before: Vec::new(),
         })
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lvsmesh_agent::raft::storage::{Disk, FIRST_INDEX, FIRST_TERM, LogStore, MemoryStore};
 use lvsmesh_core::command::{Apply, Candidate, Command, HealthChange, SlowStartStep};
-use lvsmesh_core::membership;
+use lvsmesh_core::fleet::membership;
 use lvsmesh_core::model::{
     Attach, Check, CheckKind, Checksum, Coexist, Document, Fleet, NewServers, NodeId, Persistence,
     Pool, RealServer, Role, Scheduler, Service, Sorry, Vip, Vrrp, VrrpVersion,
@@ -122,7 +122,7 @@ pub(crate) fn random_command(rng: &mut Rng, request: u64) -> Command {
         let (pool, real_server) =
             ("web".to_owned(), SocketAddr::new(node_address(rng.index(NODE_COUNT)), 80));
         let tenths = u8::try_from(rng.in_range(1..11)).unwrap();
-        return Command::Shares(vec![SlowStartStep { pool, real_server, tenths }]);
+        return Command::SlowStart(vec![SlowStartStep { pool, real_server, tenths }]);
     }
     Command::Apply(Apply {
         document: random_document(rng),

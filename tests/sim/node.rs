@@ -7,9 +7,9 @@ use lvsmesh_agent::controllers::election_priority::priority;
 use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::raft::node::{Node, NodeEffect, NodeInput};
 use lvsmesh_agent::raft::storage::{Disk, MemoryStore};
-use lvsmesh_core::auto_rollback::Countdown;
+use lvsmesh_core::change::auto_rollback::Countdown;
 use lvsmesh_core::command::{Command, Outcome};
-use lvsmesh_core::kernel_planner;
+use lvsmesh_core::kernel_target;
 use lvsmesh_core::lease::{Faults, Input, Lease, LeaseConfig, RaftView, Standing, Timing};
 use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::state::State;
@@ -223,7 +223,7 @@ impl Agent {
 
     /// Queues this node's eligibility and election priority for both threads, if they changed.
     pub(crate) fn queue_election_priority(&mut self, id: NodeId, has_carrier: bool) {
-        let (rank, witness) = kernel_planner::election_rank(&self.state, id);
+        let (rank, witness) = kernel_target::election_rank(&self.state, id);
         let eligible = !witness && has_carrier;
         let standing = Standing { eligible, rank, witness };
         if self.last_lease_inputs.standing != standing {

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use lvsmesh_core::change_preview::{Impact, key_impact};
+use lvsmesh_core::change::preview::{Impact, key_impact};
 use lvsmesh_core::document::objects;
 use lvsmesh_core::model::{
     Attach, Auth, Checksum, Coexist, Document, NoQuorum, Peers, SetName, Vip, VrrpVersion,

@@ -30,9 +30,9 @@ use std::time::Duration;
 
 use lvsmesh_agent::raft::node::{NodeEffect, NodeInput};
 use lvsmesh_agent::raft::storage::{Disk, StoreError};
+use lvsmesh_core::fleet::peer_paths::{Call, Offer};
 use lvsmesh_core::lease::{Adaptive, Faults, Input, Profile, Span, Timing};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_paths::{Call, Offer};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::Input as EngineInput;

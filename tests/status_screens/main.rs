@@ -3,8 +3,8 @@
 mod agreement;
 
 use lvsmesh_agent::transport::peer_error::{PeerError, PeerErrorKind};
+use lvsmesh_core::fleet::peer_identity::Mismatch;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_identity::Mismatch;
 use lvsmesh_ctl::{render_node, render_status};
 use lvsmesh_proto::v1::StatusResponse;
 use lvsmesh_tests::pair_status::{self, causes, screen_fault};

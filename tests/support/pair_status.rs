@@ -168,7 +168,7 @@ fn status_of(seen_by: NodeId, responses: NodeResponses) -> StatusResponse {
         let outcome = state.apply(state.applied() + 1, command);
         assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
     }
-    let voters = lvsmesh_core::membership::voters(state.members());
+    let voters = lvsmesh_core::fleet::membership::voters(state.members());
     let raft = RaftStatus { id: seen_by, term: TERM, voters, ..RaftStatus::default() };
     fleet_status(&state, &raft, &responses, &format!("lvs-{}", seen_by.0))
 }

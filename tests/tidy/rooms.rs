@@ -1,7 +1,7 @@
 //! Checks module layering: a top-level module may import only modules below it in [`MODULE_LAYERS`].
 //!
 //! A top-level module, called a room in the failure message, is a file directly in a crate's `src` together with the
-//! directory of the same name.
+//! directory of the same name. A module one level down has a layer of its own if it is listed.
 
 mod source;
 
@@ -12,14 +12,15 @@ use source::{Files, Imports, find_imports};
 #[rustfmt::skip]
 const MODULE_LAYERS: [(&str, &[&str]); 6] = [
     ("core", &[
-        "lib", "notify", "change_trace", "auto_rollback", "change_preview", "doctor", "service_registration",
-        "service_health", "data_path", "vip_engine", "released_text",
-        "failover", "routed_vips", "kernel_planner", "plan", "discovery",
-        "director_ranking", "health_probes", "failback", "peer_identity", "peer_paths", "sole_voter", "state",
-        "membership", "command", "fleet_id", "events", "pki", "document", "health", "lease", "vrrp", "packet", "model",
-        "time", "version",
+        "lib", "notify", "change/trace", "change/auto_rollback", "change", "doctor", "service_registration",
+        "health/service_health", "health/data_path", "vip_engine", "vrrp/trial_observer", "stored_text",
+        "failover", "routed_vips", "kernel_target", "kernel_diff", "discovery",
+        "failover/director_ranking", "health/probes", "failover/failback", "fleet", "fleet/peer_identity",
+        "fleet/peer_paths", "fleet/node_down", "fleet/sole_voter", "state", "fleet/membership", "command",
+        "fleet/fleet_id", "events", "pki", "document", "health", "lease", "vrrp", "packet", "model", "time", "version",
+        "error_chain",
     ]),
-    ("common", &["lib", "internal", "otlp", "text", "tree"]),
+    ("common", &["lib", "scripts", "shell", "otlp", "text", "tree"]),
     ("proto", &["lib", "internal", "backup", "convert", "json", "version"]),
     ("agent", &[
         "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status",
@@ -81,7 +82,9 @@ fn describe_import(imports: &Imports, from: &str, to: &str) -> String {
 fn upward_imports(imports: &Imports, name: &str, layers: &[&str]) -> Vec<(String, String, String)> {
     let top_module = |file: &str| {
         let relative = file.trim_start_matches(&format!("{name}/src/"));
-        relative.split('/').next().unwrap_or_default().trim_end_matches(".rs").to_owned()
+        let segments = Vec::from_iter(relative.trim_end_matches(".rs").split('/').take(2));
+        let nested = segments.join("/");
+        if layers.contains(&nested.as_str()) { nested } else { segments[0].to_owned() }
     };
     let layer_index = |file: &str| layers.iter().position(|known| *known == top_module(file));
     imports

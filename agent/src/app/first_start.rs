@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use lvsmesh_core::membership;
+use lvsmesh_core::fleet::membership;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::Links;

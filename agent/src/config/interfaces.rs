@@ -1,6 +1,6 @@
 //! `interfaces`: maps the document's interface names to this machine's.
 
-use lvsmesh_core::kernel_planner::Interfaces;
+use lvsmesh_core::kernel_target::Interfaces;
 
 use super::errors::{NameError, ValueError};
 use super::toml_reader::parse_string;

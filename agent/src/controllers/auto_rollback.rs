@@ -1,11 +1,11 @@
 //! Rolls back a change that is not confirmed in time, or that makes a working service or VIP group fail.
 //!
-//! The countdown uses this node's monotonic clock. Only the leader proposes [`Command::Trial`]. The decision logic is
-//! in [`lvsmesh_core::auto_rollback`].
+//! The countdown uses this node's monotonic clock. Only the leader proposes [`Command::Confirmation`]. The decision logic is
+//! in [`lvsmesh_core::change::auto_rollback`].
 
 use std::time::Duration;
 
-use lvsmesh_core::auto_rollback::{Countdown, describe_first_regression};
+use lvsmesh_core::change::auto_rollback::{Countdown, describe_first_regression};
 use lvsmesh_core::command::Command;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
@@ -68,7 +68,8 @@ async fn run_countdown<P: Proposer>(
             let decision = due.into_update(format!("node/{node_name}"), unix_ms());
             let revision = applied.revision();
             tracing::info!(revision, fate = ?decision, "a change is awaiting confirmation");
-            if let Err(error) = proposer.propose(Command::Trial { revision, fate: decision }).await
+            if let Err(error) =
+                proposer.propose(Command::Confirmation { revision, update: decision }).await
             {
                 tracing::debug!(%error, "cannot record the status of an unconfirmed change in the Raft log, retrying");
             }
@@ -92,14 +93,14 @@ mod tests {
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
     use std::sync::{Arc, Mutex};
 
-    use lvsmesh_core::auto_rollback::GRACE;
-    use lvsmesh_core::command::{Amend, Readiness, RevisionSummary, TentativeChange};
+    use lvsmesh_core::change::auto_rollback::GRACE;
+    use lvsmesh_core::command::{Amend, Readiness, RevisionSummary, UnconfirmedChange};
     use lvsmesh_core::model::{DocumentDelta, Scheduler};
     use lvsmesh_core::time::nanos;
     use tokio::task::JoinHandle;
     use tokio::time::sleep;
 
-    use lvsmesh_core::service_health::Facts;
+    use lvsmesh_core::health::service_health::Facts;
 
     use super::*;
     use crate::fixtures::{LVS_2, TestFleet, WEB_1, reference_document};
@@ -153,15 +154,15 @@ mod tests {
                 message: String::new(),
                 unix_ms: 0,
             };
-            let working_services = lvsmesh_core::auto_rollback::healthy_services_and_groups(
+            let working_services = lvsmesh_core::change::auto_rollback::healthy_services_and_groups(
                 &fleet.state,
                 &Facts::held(true),
             );
             assert_eq!(working_services, ["web", "vips/web"]);
-            fleet.apply_command(Command::Try(TentativeChange {
+            fleet.apply_command(Command::ApplyPending(UnconfirmedChange {
                 amend,
                 within_ms: CONFIRM_WITHIN_MS,
-                well: working_services,
+                healthy_before: working_services,
             }));
             after_change(&mut fleet);
             let (state, applied) = watch::channel(fleet.applied());

@@ -1,7 +1,7 @@
 //! Records the leader's observations as events in the Raft log: which node holds each failover set, which nodes are
 //! unreachable, and where kernel state has drifted.
 //!
-//! Reads the Raft status, the tenure and each node's status, and proposes [`Command::Seen`] with the facts that the
+//! Reads the Raft status, the tenure and each node's status, and proposes [`Command::Observed`] with the facts that the
 //! replicated state lacks. [`lvsmesh_core::events::NodeMonitor`] decides when a node counts as unreachable.
 
 mod named_sets;
@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lvsmesh_core::command::{Command, SourceStatus};
-use lvsmesh_core::data_path::Fault;
-use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::events::{
     ClusterSample, Fact, FailureTracker, Leadership, MonitoredComponent, NodeMonitor, OutageStarts,
 };
+use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
 use lvsmesh_core::failover::{FleetView, Hold};
-use lvsmesh_core::health_probes::HealthView;
+use lvsmesh_core::health::data_path::Fault;
+use lvsmesh_core::health::probes::HealthView;
 use lvsmesh_core::model::{Member, NodeId, SetName, redacted};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
@@ -237,7 +237,7 @@ async fn record_facts(fleet: &FleetHandle, mut facts: Vec<Fact>) {
     }
     let facts = join_all(facts.into_iter().map(|fact| with_reason(fleet, &state, fact))).await;
     let span = planned_move_span(fleet, &facts);
-    if let Err(error) = fleet.serving.submit(Command::Seen(facts)).instrument(span).await {
+    if let Err(error) = fleet.serving.submit(Command::Observed(facts)).instrument(span).await {
         tracing::debug!(%error, "cannot commit events, retrying");
     }
 }

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::director_ranking::Criterion;
 use lvsmesh_core::error_chain::chain;
+use lvsmesh_core::failover::director_ranking::Criterion;
 use lvsmesh_core::failover::{Controllers, Inquiries, Inquiry, ItemInquiries, PeerSenders};
 use lvsmesh_core::failover::{FleetView, Local, Move, NodeView, Posture, Reports, TICK};
 use lvsmesh_core::model::{NodeId, SetName};

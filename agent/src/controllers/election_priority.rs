@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use lvsmesh_core::failover::SetConfig;
 use lvsmesh_core::failover::{is_drained, policy};
-use lvsmesh_core::kernel_planner::{Interfaces, election_rank};
+use lvsmesh_core::kernel_target::{Interfaces, election_rank};
 use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::{Member, NodeId, SetName, Vip};
 use lvsmesh_core::state::State;
@@ -240,7 +240,7 @@ fn election_settings(
 /// part of [`ElectionSettings`], which is rebuilt for every log entry.
 fn address_commands(state: &State, own_id: NodeId) -> [LeaseCommand; 2] {
     // A removed node remains a peer until it leaves the Raft configuration.
-    let peers = state.departed().chain(state.members()).filter(|member| member.id != own_id);
+    let peers = state.former_members().chain(state.members()).filter(|member| member.id != own_id);
     [
         LeaseCommand::Peers(peers.map(|member| (member.id, member.lease)).collect()),
         LeaseCommand::Members(

@@ -1,6 +1,6 @@
 //! Moves the VIPs back to a preferred director according to `fleet.failback`. Runs on the holder of each failover set.
 //!
-//! [`lvsmesh_core::failback`] makes the decisions. This module queries the preferred directors, compares connection
+//! [`lvsmesh_core::failover::failback`] makes the decisions. This module queries the preferred directors, compares connection
 //! tables, starts the handover, and publishes what the next failback is waiting for.
 
 mod candidates;
@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::failback::{Machine, Observation, POLL_INTERVAL, Until, Verdict, Waiting};
+use lvsmesh_core::failover::failback::{
+    Machine, Observation, POLL_INTERVAL, Until, Verdict, Waiting,
+};
 use lvsmesh_core::model::{Member, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;

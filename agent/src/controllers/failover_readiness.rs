@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::doctor::connection_tables::is_conntrack_full;
-use lvsmesh_core::kernel_planner::is_forwarded_to;
+use lvsmesh_core::kernel_target::is_forwarded_to;
 use lvsmesh_core::model::Role;
 use lvsmesh_kernel::{conntrack, socket_listing};
 use tokio::sync::watch;

@@ -3,17 +3,17 @@
 //!
 //! Covers the failover sets for which this node is a standby, and so receives no client traffic. Compares this kernel's
 //! order with each holder's, and sends the reconciler the real servers to reinsert.
-//! [`lvsmesh_core::plan::hash_schedulers`] explains why the order matters, and computes what to reinsert.
+//! [`lvsmesh_core::kernel_diff::hash_schedulers`] explains why the order matters, and computes what to reinsert.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::kernel_planner::vip_group_of;
+use lvsmesh_core::kernel_diff::ServiceKey;
+use lvsmesh_core::kernel_diff::hash_schedulers::{order_digest, servers_to_reinsert};
+use lvsmesh_core::kernel_target::vip_group_of;
 use lvsmesh_core::model::{Member, SetName};
-use lvsmesh_core::plan::ServiceKey;
-use lvsmesh_core::plan::hash_schedulers::{order_digest, servers_to_reinsert};
 use lvsmesh_core::routed_vips::OrderRank;
 use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::Ipvs;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::failover::TICK;
-use lvsmesh_core::kernel_planner::{BlockedVips, Exclusion, blocked_vips};
+use lvsmesh_core::kernel_target::{BlockedVips, Exclusion, blocked_vips};
 use lvsmesh_core::model::{Document, NodeId, SetName, Vip};
 use lvsmesh_core::vrrp::Master;
 use lvsmesh_kernel::clock::raw_now;

@@ -46,7 +46,7 @@ async fn expire_overrides<P: Proposer>(
             Some(Duration::ZERO) => {
                 let act = expiry_audit_entry(&applied, &node_name, now);
                 let command = Some(Box::new(Command::EndOverrides { unix_ms: now }));
-                match proposer.propose(Command::Asked { act, command }).await {
+                match proposer.propose(Command::Audited { record: act, command }).await {
                     Ok(()) => continue,
                     Err(error) => {
                         tracing::debug!(%error, "cannot commit the expiry of an override, retrying");
@@ -122,7 +122,7 @@ mod tests {
             let (author, message) = ("operator/ann".into(), String::new());
             let force_up =
                 Override { verdict: Verdict::Up, author, unix_ms: START_MS, message, end_ms };
-            fleet.apply_command(Command::Override { places, said: Some(force_up) });
+            fleet.apply_command(Command::Override { places, value: Some(force_up) });
         }
         let (state, mut state_rx) = watch::channel(fleet.applied());
         let fleet = Arc::new(Mutex::new(fleet));

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_paths::{
+use lvsmesh_core::fleet::peer_paths::{
     Call, Config as PathConfig, KnownSpare, Offer, PROBE_INTERVAL, PeerPaths, VerifiedSpare,
 };
+use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::internal::v1::PingRequest;

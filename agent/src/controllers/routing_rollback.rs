@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::auto_rollback::{Countdown, CountdownAction, with_reverted_routing};
+use lvsmesh_core::change::auto_rollback::{Countdown, CountdownAction, with_reverted_routing};
 use lvsmesh_core::command::Command;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
@@ -108,7 +108,7 @@ pub(crate) async fn handle_revert_report(
     let decision = CountdownAction::Back(reason).into_update(format!("node/{name}"), unix_ms());
     fleet
         .leader
-        .propose(Command::Trial { revision: request.revision, fate: decision })
+        .propose(Command::Confirmation { revision: request.revision, update: decision })
         .await
         .map(drop)
 }

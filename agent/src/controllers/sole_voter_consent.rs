@@ -1,10 +1,10 @@
-//! Requests the other directors' consent, which a sole voter needs to lead. See [`lvsmesh_core::sole_voter`].
+//! Requests the other directors' consent, which a sole voter needs to lead. See [`lvsmesh_core::fleet::sole_voter`].
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lvsmesh_core::fleet::sole_voter::{LogPosition, Objection};
 use lvsmesh_core::model::{Member, NodeId};
-use lvsmesh_core::sole_voter::{LogPosition, Objection};
 use lvsmesh_proto::internal::v1::{ConsentRequest, ConsentResponse};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

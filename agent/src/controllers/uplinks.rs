@@ -2,7 +2,7 @@
 //!
 //! Probes each VIP group's `arbiters`, or else its interface's default gateways, or else other members, with ARP and
 //! neighbour discovery, and publishes whether any of them responds. [`Uplink`] decides that, and
-//! [`lvsmesh_core::director_ranking`] compares the results between directors.
+//! [`lvsmesh_core::failover::director_ranking`] compares the results between directors.
 //!
 //! [`Uplink`]: lvsmesh_core::failover::Uplink
 
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::failover::{Inquiries, Inquiry, PROBE_INTERVAL};
-use lvsmesh_core::kernel_planner::Interfaces;
+use lvsmesh_core::kernel_target::Interfaces;
 use lvsmesh_core::model::{NoQuorum, NodeId, Vip};
 use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::time::Mono;

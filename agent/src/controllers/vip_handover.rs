@@ -12,11 +12,11 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use lvsmesh_core::command::Command;
-use lvsmesh_core::director_ranking::Criterion;
 use lvsmesh_core::events::Fact;
+use lvsmesh_core::failover::director_ranking::Criterion;
 use lvsmesh_core::failover::{self, FleetView, Move, Progress, Route, Step};
+use lvsmesh_core::fleet::membership::missing_vote_reason;
 use lvsmesh_core::lease::Input;
-use lvsmesh_core::membership::missing_vote_reason;
 use lvsmesh_core::model::{Member, NodeId, SetName};
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_kernel::clock::raw_now;
@@ -318,7 +318,8 @@ async fn record_handover_reason(fleet: &FleetHandle, reason: String) {
         let vips = format_vips(state.document().groups_in(&SetName::DEFAULT));
         tracing::info!(vips, reason, "preparing to hand over the VIPs");
         let holder = (!state.document().is_all_routed()).then_some(fleet.identity.id);
-        let _committed = fleet.raft.propose(Command::Seen(handover_facts(holder, reason))).await;
+        let _committed =
+            fleet.raft.propose(Command::Observed(handover_facts(holder, reason))).await;
     }
 }
 
@@ -337,7 +338,7 @@ fn withdraw_handover_reason(fleet: &FleetHandle) {
     if is_leader {
         let raft = fleet.raft.clone();
         tokio::spawn(async move {
-            let command = Command::Seen(vec![Fact::Yields { why: String::new() }]);
+            let command = Command::Observed(vec![Fact::Yields { why: String::new() }]);
             let _committed = raft.propose_at(0, command).await;
         });
     }
@@ -578,7 +579,8 @@ mod tests {
             let mut state = TestFleet::new().state;
             let entries = [(now, holds(LVS_1, ""))].into_iter().chain(handover);
             for (unix_ms, facts) in entries.chain([(now, holds(LVS_2, "crash"))]) {
-                let _outcome = state.apply_at(state.applied() + 1, unix_ms, Command::Seen(facts));
+                let _outcome =
+                    state.apply_at(state.applied() + 1, unix_ms, Command::Observed(facts));
             }
             let last = state.events().all().rfind(|event| event.kind == Kind::VipsMoved).unwrap();
             assert_eq!((last.node.as_str(), last.reason.as_str()), ("lvs-2", "crash"));

@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::error_chain::chain;
+use lvsmesh_core::kernel_diff::{Action, ServiceKey, TableAction};
 use lvsmesh_core::lease::Message;
 use lvsmesh_core::lease::wire::{MAX_LEN, RelinquishSender};
-use lvsmesh_core::plan::{Action, ServiceKey, TableAction};
 use lvsmesh_core::time::{Mono, nanos};
 use lvsmesh_kernel::bind_with_priority;
 use lvsmesh_kernel::clock::raw_now;

@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
+use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_core::model::{NodeId, Protocol};
-use lvsmesh_core::plan::ServiceKey;
 
 use crate::transport::lease_hmac::LeaseKey;
 
@@ -309,15 +309,5 @@ mod tests {
             }
         }
         assert_eq!("".parse::<Line>(), Err(Unreadable));
-    }
-
-    #[test]
-    fn legacy_lease_line_with_a_duration_is_accepted() {
-        let rest = "1 7 0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a blue";
-        let parsed = |line: String| line.parse::<Line>();
-        let current = parsed(format!("lease 2 {rest}"));
-        assert!(current.is_ok());
-        assert_eq!(parsed(format!("lease 2 170 {rest}")), current);
-        assert!(parsed(format!("lease 2 170 170 {rest}")).is_err());
     }
 }

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::net::SocketAddr;
 
 use futures_util::future::join_all;
-use lvsmesh_core::data_path::{
+use lvsmesh_core::health::data_path::{
     BATCH, Clients, Diagnosis, Evidence, Hop, Listener, Probe, Reply, Scheduled, Server, diagnose,
 };
 use lvsmesh_core::model::Forwarding;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::data_path::{Entry, Sample};
+use lvsmesh_core::health::data_path::{Entry, Sample};
+use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_core::model::Protocol;
-use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_kernel::ipvs::{Connection, Connections};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
@@ -82,7 +82,7 @@ fn build_sample(
 mod tests {
     use std::cell::Cell;
 
-    use lvsmesh_core::data_path::TICK;
+    use lvsmesh_core::health::data_path::TICK;
 
     use super::*;
 

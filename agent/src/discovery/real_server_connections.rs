@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 
 use futures_util::future::join_all;
 use lvsmesh_core::command::{Announcement, Route};
-use lvsmesh_core::kernel_planner::service_keys;
+use lvsmesh_core::kernel_diff::ServiceKey;
+use lvsmesh_core::kernel_target::service_keys;
 use lvsmesh_core::model::{Document, NodeId, Protocol, SetName};
-use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::Ipvs;

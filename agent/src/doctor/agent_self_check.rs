@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::join_all;
-use lvsmesh_core::change_preview::no_standby_notes;
-use lvsmesh_core::director_ranking::disconnected;
+use lvsmesh_core::change::preview::no_standby_notes;
 use lvsmesh_core::doctor::clocks::{Drift, Offset};
 use lvsmesh_core::doctor::modules::{IPVS, needed};
 use lvsmesh_core::doctor::network::Foreign;
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, Severity};
 use lvsmesh_core::document::STRICT_TWO_VOTER_WARNING;
-use lvsmesh_core::kernel_planner::{Holdings, plan_node_holding};
+use lvsmesh_core::failover::director_ranking::disconnected;
+use lvsmesh_core::kernel_target::{Holdings, plan_node_holding};
 use lvsmesh_core::model::{Member, NoQuorum};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::icmp_echo::EchoSocket;

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use lvsmesh_core::data_path::{Diagnosis, listeners};
 use lvsmesh_core::doctor::Finding;
 use lvsmesh_core::doctor::{
     FirewallReport, MasqueradeTrap, PacketRoutes, check_conntrack_table, check_firewall,
     check_masquerade,
 };
+use lvsmesh_core::health::data_path::{Diagnosis, listeners};
+use lvsmesh_core::kernel_diff::CONNTRACK_SYSCTL;
+use lvsmesh_core::kernel_diff::Sysctl;
 use lvsmesh_core::model::{Forwarding, Member, Vip};
-use lvsmesh_core::plan::CONNTRACK_SYSCTL;
-use lvsmesh_core::plan::Sysctl;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::interface::next_hop;
 use lvsmesh_kernel::list_firewall_rules;

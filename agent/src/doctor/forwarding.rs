@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use lvsmesh_core::data_path::{Evidence, Listener, Server, diagnose, listeners};
 use lvsmesh_core::doctor::network::Interface;
 use lvsmesh_core::doctor::{Check, Finding};
-use lvsmesh_core::health_probes::wrap;
+use lvsmesh_core::health::data_path::{Evidence, Listener, Server, diagnose, listeners};
+use lvsmesh_core::health::probes::wrap;
 use lvsmesh_core::model::Forwarding;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::interface::next_hop;

@@ -1,8 +1,8 @@
 //! Reads this machine's interfaces and addresses. That may wait for the kernel's RTNL lock.
 
 use lvsmesh_core::doctor::OwnInterface;
+use lvsmesh_core::kernel_diff::LOOPBACK;
 use lvsmesh_core::model::{Document, Role};
-use lvsmesh_core::plan::LOOPBACK;
 use lvsmesh_kernel::interface::Interface;
 use lvsmesh_kernel::machine_interfaces;
 

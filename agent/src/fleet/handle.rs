@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::events::Event;
 use lvsmesh_core::failover::SetReport;
+use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
 use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;

@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use lvsmesh_core::health_probes::ForwardingPath;
+use lvsmesh_core::health::probes::ForwardingPath;
 use lvsmesh_kernel::datagram_error_queue::enable_icmp_errors;
 use lvsmesh_kernel::vip_probe::{ProbeChannels, Stream};
 use nix::errno::Errno;

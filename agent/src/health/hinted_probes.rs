@@ -1,6 +1,6 @@
-//! Runs the probes that hints start. [`Suspects`](lvsmesh_core::health_probes::Suspects) selects them.
+//! Runs the probes that hints start. [`Suspects`](lvsmesh_core::health::probes::Suspects) selects them.
 
-use lvsmesh_core::health_probes::{Hint, HintedProbe};
+use lvsmesh_core::health::probes::{Hint, HintedProbe};
 use lvsmesh_core::model::NodeId;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;

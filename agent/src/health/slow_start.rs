@@ -1,10 +1,10 @@
-//! Raises the weight of recovered real servers step by step, by proposing [`Command::Shares`].
-//! [`lvsmesh_core::health_probes::SlowStart`] schedules the steps.
+//! Raises the weight of recovered real servers step by step, by proposing [`Command::SlowStart`].
+//! [`lvsmesh_core::health::probes::SlowStart`] schedules the steps.
 
 use std::time::Duration;
 
 use lvsmesh_core::command::Command;
-use lvsmesh_core::health_probes::SlowStart;
+use lvsmesh_core::health::probes::SlowStart;
 use lvsmesh_core::time::{Mono, nanos};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -40,7 +40,7 @@ async fn propose_weight_steps<P: Proposer>(proposer: P, mut state: watch::Receiv
                 slow_start.update(&state.borrow_and_update().state, now());
             }
             () = sleep_until(due.unwrap_or(started_at)), if due.is_some() => {
-                if let Err(error) = proposer.propose(Command::Shares(slow_start.take_due_steps(now()))).await {
+                if let Err(error) = proposer.propose(Command::SlowStart(slow_start.take_due_steps(now()))).await {
                     tracing::debug!(%error, "cannot commit a slow start step, retrying");
                 }
             }

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::health_probes::{HealthView, HealthViewTracker, ProbeScheduler, RoutedResults};
+use lvsmesh_core::health::probes::{HealthView, HealthViewTracker, ProbeScheduler, RoutedResults};
 use lvsmesh_core::model::{Document, Member, NodeId};
 use tokio::sync::watch;
 use tokio::time::interval;

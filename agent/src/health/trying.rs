@@ -7,9 +7,9 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
-use lvsmesh_core::change_preview::{Assignment, ServerProbes, Syn, TryPlan, TryResults};
-use lvsmesh_core::data_path::Reply;
-use lvsmesh_core::health_probes::Query;
+use lvsmesh_core::change::preview::{Assignment, ServerProbes, Syn, TryPlan, TryResults};
+use lvsmesh_core::health::data_path::Reply;
+use lvsmesh_core::health::probes::Query;
 use lvsmesh_core::model::Check;
 use lvsmesh_kernel::vip_probe::ProbeChannels;
 use nix::sys::resource::{Resource, getrlimit};

@@ -7,10 +7,10 @@ use std::sync::mpsc;
 
 use lvsmesh_core::failover::Posture;
 use lvsmesh_core::failover::{PeerSenders, SetConfig};
+use lvsmesh_core::fleet::peer_paths::{Probe, VerifiedSpare};
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::{NodeId, SetName, Vip};
 use lvsmesh_core::packet::arp::Mac;
-use lvsmesh_core::peer_paths::{Probe, VerifiedSpare};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::MoveError;
 use lvsmesh_core::vrrp::hand_back_requests::HandBacks;

@@ -6,10 +6,10 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
+use lvsmesh_core::kernel_diff::Sysctl;
+use lvsmesh_core::kernel_diff::forwarding::DUMMY;
 use lvsmesh_core::model::{Peers, Vip};
 use lvsmesh_core::packet::arp::Mac;
-use lvsmesh_core::plan::Sysctl;
-use lvsmesh_core::plan::forwarding::DUMMY;
 use lvsmesh_core::vip_engine::{Link, prefix_candidates};
 use lvsmesh_kernel::gateway::gateways;
 use lvsmesh_kernel::interface::{self, look_up};

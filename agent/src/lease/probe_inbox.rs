@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use lvsmesh_core::peer_paths::Probe;
+use lvsmesh_core::fleet::peer_paths::Probe;
 use lvsmesh_core::time::Mono;
 
 /// Several seconds of probes from all voters. Further ones are dropped.

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::kernel_planner::service_names_by_key;
+use lvsmesh_core::kernel_diff::ServiceKey;
+use lvsmesh_core::kernel_target::service_names_by_key;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::ipvs::{Ipvs, Listing, Statistics};
 use tokio::time::Instant;
@@ -195,8 +195,8 @@ fn direction_samples(labels: &Labels, (from_clients, to_clients): (u64, u64)) ->
 
 #[cfg(test)]
 mod tests {
+    use lvsmesh_core::kernel_diff::{Counters, Destination, Method, ServiceSpec, VirtualService};
     use lvsmesh_core::model::Protocol;
-    use lvsmesh_core::plan::{Counters, Destination, Method, ServiceSpec, VirtualService};
 
     use super::*;
 

@@ -6,8 +6,8 @@
 //! deletes them too, even in another service (`ip_vs_expire_nodest_conn_flush` in `ip_vs_conn.c`).
 
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::kernel_planner::EXPIRE_NODEST_CONN;
-use lvsmesh_core::plan::{Action, HostAction, Op, Sysctl, TableAction};
+use lvsmesh_core::kernel_diff::{Action, HostAction, Op, Sysctl, TableAction};
+use lvsmesh_core::kernel_target::EXPIRE_NODEST_CONN;
 use lvsmesh_kernel::{Kernel, KernelError, Scope};
 
 /// A period during which removals keep their connection entries. The default value has changed nothing.

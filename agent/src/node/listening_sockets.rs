@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::kernel_planner::{ListenAddress, required_listen_addresses, socket_accepts};
+use lvsmesh_core::kernel_target::{ListenAddress, required_listen_addresses, socket_accepts};
 use lvsmesh_core::model::{NodeId, Protocol};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::socket_listing::listening;

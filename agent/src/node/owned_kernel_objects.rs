@@ -14,10 +14,10 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use lvsmesh_common::atomic_file;
-use lvsmesh_core::model::Protocol;
-use lvsmesh_core::plan::{
+use lvsmesh_core::kernel_diff::{
     Owned, ServiceKey, SettingChange, SyncDaemon, SyncRole, Sysctl, Timeout, forwarding,
 };
+use lvsmesh_core::model::Protocol;
 use serde::{Deserialize, Serialize};
 
 /// File name of the record in the data directory.
@@ -461,7 +461,7 @@ mod tests {
 
     fn owned_objects_of_every_kind() -> Owned {
         Owned {
-            found: lvsmesh_core::plan::Found {
+            found: lvsmesh_core::kernel_diff::Found {
                 services: [ServiceKey::Mark { ipv6: false, mark: 801 }].into(),
                 taken: [ServiceKey::Mark { ipv6: false, mark: 802 }].into(),
                 addresses: [IpAddr::from([192, 0, 2, 80])].into(),

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use lvsmesh_core::fleet::peer_paths::KnownSpare;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_paths::KnownSpare;
 use lvsmesh_kernel::runtime_state_file::boot_id;
 use serde::{Deserialize, Serialize};
 

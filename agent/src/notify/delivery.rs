@@ -1,6 +1,6 @@
 //! Delivers events to the targets in `fleet.notifications`. Runs on the leader, or on each holder if there is none.
 //!
-//! Events and each target's delivery progress are in the replicated state. Progress is recorded with [`Command::Seen`],
+//! Events and each target's delivery progress are in the replicated state. Progress is recorded with [`Command::Observed`],
 //! and [`Batcher`] decides when to send. Each target has its own task, so a slow target blocks nothing else.
 
 use std::collections::BTreeMap;
@@ -179,7 +179,7 @@ impl<P: Proposer> TargetSender<P> {
 
     fn next_action(&self, batcher: &mut Batcher, state: &State) -> BatchAction {
         let events = state.events();
-        let Some(progress) = events.reported_state().told.get(&self.name) else {
+        let Some(progress) = events.reported_state().delivery_progress.get(&self.name) else {
             return BatchAction::Wait;
         };
         // A batch whose events are no longer retained cannot be resent.
@@ -196,7 +196,10 @@ impl<P: Proposer> TargetSender<P> {
     }
 
     async fn send_batch(&self, batcher: &mut Batcher, state: &State, upto: u64) {
-        let Some(progress) = state.events().reported_state().told.get(&self.name) else { return };
+        let Some(progress) = state.events().reported_state().delivery_progress.get(&self.name)
+        else {
+            return;
+        };
         let target = self.name.clone();
         let Some(message) = Message::from_event_range(
             state,
@@ -246,7 +249,7 @@ impl<P: Proposer> TargetSender<P> {
 
     /// Proposes `fact` and returns whether it was committed. Sleeps briefly after a failure.
     async fn propose_fact(&self, fact: Fact) -> bool {
-        let result = self.proposer.propose(Command::Seen(vec![fact])).await;
+        let result = self.proposer.propose(Command::Observed(vec![fact])).await;
         if let Err(error) = &result {
             tracing::debug!(%error, "cannot record in the Raft log which notifications were delivered, retrying");
             sleep(PROPOSAL_RETRY_DELAY).await;

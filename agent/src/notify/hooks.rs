@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lvsmesh_core::kernel_planner;
+use lvsmesh_core::kernel_target;
 use lvsmesh_core::notify::hooks::{
     NotifiedGroups, NotifiedQuorums, NotifiedRealServers, NotifyState, keepalived_service_name,
 };
@@ -172,7 +172,7 @@ impl Notifier {
             } else if self.subscriber.pools
                 && !muted.is_incomplete
                 && let Some(quorum) = quorums.next_except(
-                    self.hooks.read_director_state(kernel_planner::quorums),
+                    self.hooks.read_director_state(kernel_target::quorums),
                     &muted.keys,
                 )
             {
@@ -184,7 +184,7 @@ impl Notifier {
                         real_servers
                             .pending_changes(
                                 self.hooks
-                                    .read_director_state(kernel_planner::real_server_availability),
+                                    .read_director_state(kernel_target::real_server_availability),
                             )
                             .into_iter()
                     })

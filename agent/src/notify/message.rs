@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::events::{Event, Kind};
+use lvsmesh_core::health::service_health::Facts;
 use lvsmesh_core::notify::mail_text::{MailText, compose_mail};
-use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::State;
 
 /// A notification, before it is formatted for a specific target.
@@ -74,7 +74,7 @@ mod tests {
         let mut fleet = TestFleet::with_document(document);
         let real_server = fleet.state.real_servers(&pool)[0].socket_addr();
         let done = fleet.state.events().reported_state().last;
-        fleet.apply_command(Command::Seen(vec![Fact::Silent(NodeId(2))]));
+        fleet.apply_command(Command::Observed(vec![Fact::Silent(NodeId(2))]));
         let flaps = (0..1200).map(|round| {
             let fault = (round % 2 == 0).then(|| "refused".into());
             HealthChange { pool: pool.name.clone(), real_server, fault }
@@ -103,7 +103,7 @@ mod tests {
         fleet.apply_document(document);
         let done = fleet.state.events().reported_state().last;
         let served = Fact::TrialServed { group, by: "lvs-1".to_owned() };
-        fleet.apply_command(Command::Seen(vec![served]));
+        fleet.apply_command(Command::Observed(vec![served]));
 
         let kinds = Vec::from_iter(fleet.state.events().after(done).map(|event| event.kind));
         assert_eq!(kinds, [Kind::TrialVipMoved]);

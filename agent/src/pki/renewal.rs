@@ -284,7 +284,7 @@ async fn request_certificate(
         let mut peer = channels.peer(director.grpc);
         let response = timeout(fleet.timeouts.answer, peer.renew(Request::new(message))).await;
         match response.map(|response| response.map(|response| response.into_inner().papers)) {
-            Ok(Ok(Some(wire::Papers { certificate, authority }))) => {
+            Ok(Ok(Some(wire::NodeCertificates { certificate, authority }))) => {
                 return Ok(CertificateBundle { certificate, authority });
             }
             Ok(Ok(None)) => failures.push(format!("{}: empty response", director.name)),

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Outcome};
-use lvsmesh_core::membership::Change;
+use lvsmesh_core::fleet::membership::Change;
+use lvsmesh_core::fleet::peer_identity::FleetView;
+use lvsmesh_core::fleet::sole_voter::{LogPosition, Objection};
 use lvsmesh_core::model::{Member, NodeId};
-use lvsmesh_core::peer_identity::FleetView;
-use lvsmesh_core::sole_voter::{LogPosition, Objection};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::version::OLDEST;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
@@ -225,7 +225,7 @@ impl RaftHandle {
             let state = Arc::clone(&applied.borrow().state);
             let status = status.borrow();
             let learners =
-                state.departed().map(|it| it.id).filter(|id| status.learners.contains(id));
+                state.former_members().map(|it| it.id).filter(|id| status.learners.contains(id));
             let is_removed = |id: &NodeId| *id < state.next_id() && state.member(*id).is_none();
             let departing =
                 status.voters.iter().copied().filter(is_removed).chain(learners).collect();

@@ -40,9 +40,9 @@ mod vote_withholding;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lvsmesh_core::membership::Change;
+use lvsmesh_core::fleet::membership::Change;
+use lvsmesh_core::fleet::sole_voter::LogPosition;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::sole_voter::LogPosition;
 use prost::Message as _;
 use raft::eraftpb::{
     ConfChange, ConfChangeType, ConfChangeV2, Entry, EntryType, Message, MessageType, Snapshot,

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use lvsmesh_core::sole_voter::LogPosition;
+use lvsmesh_core::fleet::sole_voter::LogPosition;
 
 #[derive(Debug)]
 pub(super) struct SoleVoterRecord {

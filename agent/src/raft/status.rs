@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use lvsmesh_core::membership::{self, Configuration};
+use lvsmesh_core::fleet::membership::{self, Configuration};
+use lvsmesh_core::fleet::node_down::Survivor;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::node_down::Survivor;
 use lvsmesh_core::state::State;
 
 /// The replicated state as of the last entry that this node has applied.

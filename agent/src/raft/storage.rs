@@ -22,8 +22,8 @@ mod tests;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use lvsmesh_core::fleet::node_down::Declaration;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::node_down::Declaration;
 use raft::Storage;
 use raft::eraftpb::{ConfState, Entry, Snapshot};
 

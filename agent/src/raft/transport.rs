@@ -180,12 +180,12 @@ impl Transport {
                 || on_demand.contains(id)
         };
         let is_known = |id: &NodeId| {
-            state.member(*id).is_some() || state.departed().any(|member| member.id == *id)
+            state.member(*id).is_some() || state.former_members().any(|member| member.id == *id)
         };
         let unknown_peers =
             advertised_addresses.iter().filter(|(id, _)| on_demand.contains(id) && !is_known(id));
         state
-            .departed()
+            .former_members()
             .filter(|member| in_configuration(&member.id))
             .chain(state.members())
             .filter(|member| member.id != self.origin.own && is_needed(&member.id))

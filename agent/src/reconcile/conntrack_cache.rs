@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::plan::Observed;
-use lvsmesh_core::plan::ObservedConntrack;
+use lvsmesh_core::kernel_diff::Observed;
+use lvsmesh_core::kernel_diff::ObservedConntrack;
 use lvsmesh_kernel::{Kernel, KernelError, Scope};
 
 /// Minimum interval between drift checks of the table.

@@ -3,7 +3,7 @@
 //! Each update reads the table from the kernel, because a previous agent or a saved firewall may have left one.
 
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::kernel_planner::BlockedVips;
+use lvsmesh_core::kernel_target::BlockedVips;
 use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::{delete_exclusion_table, list_exclusion_table, replace_exclusion_table};
 

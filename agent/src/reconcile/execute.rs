@@ -2,8 +2,8 @@
 
 use lvsmesh_core::doctor::{Check, Finding};
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::plan::ConntrackAction;
-use lvsmesh_core::plan::{
+use lvsmesh_core::kernel_diff::ConntrackAction;
+use lvsmesh_core::kernel_diff::{
     Action, Failed, GlobalsAction, HostAction, MarksAction, Op, PathAction, TableAction, batches,
 };
 use lvsmesh_kernel::{Errno, Kernel, KernelError};

@@ -13,19 +13,19 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::doctor::{Check, Finding};
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::kernel_planner::{Change, IncrementalPlanner, Interfaces};
-use lvsmesh_core::kernel_planner::{
-    Holdings, node_needs_table, paused_sync_warning, undeclared_address_faults,
-};
-use lvsmesh_core::model::{Member, NodeId, Vip, text};
-use lvsmesh_core::plan::CONNTRACK_TABLE;
-use lvsmesh_core::plan::ConntrackAction;
-use lvsmesh_core::plan::firewall_marks::TABLE as MARK_TABLE;
-use lvsmesh_core::plan::hash_schedulers::RestingWeights;
-use lvsmesh_core::plan::{
+use lvsmesh_core::kernel_diff::CONNTRACK_TABLE;
+use lvsmesh_core::kernel_diff::ConntrackAction;
+use lvsmesh_core::kernel_diff::firewall_marks::TABLE as MARK_TABLE;
+use lvsmesh_core::kernel_diff::hash_schedulers::RestingWeights;
+use lvsmesh_core::kernel_diff::{
     Action, Destination, Extent, NodePlan, Observed, Op, Owned, Plan, ServiceKey, TableAction,
     arp_fault, diff_within, real_server_fault,
 };
+use lvsmesh_core::kernel_target::{Change, IncrementalPlanner, Interfaces};
+use lvsmesh_core::kernel_target::{
+    Holdings, node_needs_table, paused_sync_warning, undeclared_address_faults,
+};
+use lvsmesh_core::model::{Member, NodeId, Vip, text};
 use lvsmesh_core::routed_vips::{self, GroupTable};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::{Kernel, Scope, ipvs_missing};

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use lvsmesh_core::doctor::Finding;
-use lvsmesh_core::kernel_planner::found_services::Preview;
+use lvsmesh_core::kernel_diff::hash_schedulers::digest;
+use lvsmesh_core::kernel_diff::{Extent, NodePlan, Observed, ServiceKey, address_faults};
+use lvsmesh_core::kernel_target::found_services::Preview;
 use lvsmesh_core::model::{Document, NodeId, SetName};
-use lvsmesh_core::plan::hash_schedulers::digest;
-use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey, address_faults};
 use lvsmesh_core::routed_vips::GroupTable;
 use lvsmesh_core::state::{ReadinessReports, State};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::kernel_planner::Interfaces;
+use lvsmesh_core::kernel_target::Interfaces;
 use lvsmesh_core::model::{NodeId, Vip, VipRoute, VipRule};
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::interface::look_up;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::plan::{
+use lvsmesh_core::kernel_diff::{
     Action, Extent, Observed, Op, ServiceKey, ServiceSpec, Table, VirtualService,
 };
 use lvsmesh_kernel::{Kernel, KernelError, Scope};

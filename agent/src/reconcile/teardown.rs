@@ -1,7 +1,7 @@
 //! Removes all of lvsmesh's kernel objects from a machine that leaves its fleet.
 
-use lvsmesh_core::plan::left_behind;
-use lvsmesh_core::plan::{NodePlan, Plan, teardown as undo};
+use lvsmesh_core::kernel_diff::left_behind;
+use lvsmesh_core::kernel_diff::{NodePlan, Plan, teardown as undo};
 use lvsmesh_kernel::{Kernel, KernelError, Scope};
 
 use super::execute::execute_ops;

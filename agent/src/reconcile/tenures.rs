@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::kernel_planner::Holdings;
+use lvsmesh_core::kernel_target::Holdings;
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::{Document, SetName};
 

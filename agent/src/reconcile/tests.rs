@@ -11,10 +11,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::kernel_planner::Holdings;
+use lvsmesh_core::kernel_diff::{Address, Owned, ServiceKey, ServiceSpec, Sysctl, VirtualService};
+use lvsmesh_core::kernel_target::Holdings;
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::{Attach, Document, NodeId, Protocol, Scheduler, SetName};
-use lvsmesh_core::plan::{Address, Owned, ServiceKey, ServiceSpec, Sysctl, VirtualService};
 use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::fake::{FakeKernel, FakeState};
 use tempfile::TempDir;
@@ -164,7 +164,7 @@ async fn first_round_converges_and_reports_status() {
     assert_eq!(report.real_server_fault, None);
     assert_eq!(report.ineligible.as_deref(), Some("this node is not a director"));
     let config =
-        lvsmesh_core::kernel_planner::plan_node(&real_server.fleet.state, WEB_1, false).real_server;
+        lvsmesh_core::kernel_target::plan_node(&real_server.fleet.state, WEB_1, false).real_server;
     assert_eq!(report.digest, config.digest());
     let performed = real_server.take_executed_actions();
     assert_eq!(performed.last().map(String::as_str), Some("add address 192.168.3.100 to lo"));

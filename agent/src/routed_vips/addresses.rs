@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Announcement, Route, RouteReport};
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::health_probes::Reach;
+use lvsmesh_core::health::probes::Reach;
 use lvsmesh_core::routed_vips::{Announcer, Decision, Freshness, Inputs, has_other_ready_director};
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::clock::raw_now;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::command::Announcement;
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::plan::Sysctl;
+use lvsmesh_core::kernel_diff::Sysctl;
 use lvsmesh_core::routed_vips::{GroupTable, PacketCounters, PacketMeter};
 use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_kernel::sysctl;

@@ -11,7 +11,7 @@ use lvsmesh_core::doctor::ports::Obstacle;
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, modules};
 use lvsmesh_core::doctor::{check_addressing, lost_address_findings};
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::kernel_planner::{Holdings, plan_node_holding};
+use lvsmesh_core::kernel_target::{Holdings, plan_node_holding};
 use lvsmesh_core::model::Document;
 
 use super::bootstrap;

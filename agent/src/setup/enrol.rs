@@ -134,7 +134,7 @@ async fn join_with_token(
     let Config { data_dir, .. } = &machine.config;
     remove_old_identity(machine)?;
     KeyStore::remove_all(data_dir)?;
-    let wire::Papers { certificate, authority } = bundle;
+    let wire::NodeCertificates { certificate, authority } = bundle;
     KeyStore::open(data_dir)?.store(&key, &CertificateBundle { certificate, authority })?;
     initial_log::join(log, identity.id, &seed)?;
     machine.save_derived_keys()?;

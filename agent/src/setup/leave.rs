@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::Readiness;
-use lvsmesh_core::kernel_planner::BlockedVips;
+use lvsmesh_core::kernel_target::BlockedVips;
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::{Linux, dummy_devices};
 use lvsmesh_proto::internal::v1::ReportRequest;

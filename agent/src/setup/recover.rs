@@ -334,13 +334,13 @@ fn single_node_state(
     state.skip(index);
     let (mut parts, own_id) = (state.parts(), survivor.id);
     let members = std::mem::replace(&mut parts.members, vec![survivor]);
-    parts.departed.extend(members.into_iter().filter(|member| member.id != own_id));
-    let excess = parts.departed.len().saturating_sub(MAX_FORMER_MEMBERS);
-    parts.departed.drain(..excess);
+    parts.former_members.extend(members.into_iter().filter(|member| member.id != own_id));
+    let excess = parts.former_members.len().saturating_sub(MAX_FORMER_MEMBERS);
+    parts.former_members.drain(..excess);
     parts.readiness.retain(|readiness| readiness.node == own_id);
-    parts.doors.remove_other_keys(own_id);
+    parts.join_tokens.remove_other_keys(own_id);
     // This node gets a new lease key, which no removed node has.
-    let made_after = parts.departed.last().map(|member| member.id);
+    let made_after = parts.former_members.last().map(|member| member.id);
     parts.lease_keys = LeaseKeys { made_after, ..LeaseKeys::default() };
     State::from_parts(parts)
 }

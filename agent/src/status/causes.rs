@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::director_ranking::Fitness;
+use lvsmesh_core::failover::director_ranking::Fitness;
 use lvsmesh_core::failover::{Outage, policy};
-use lvsmesh_core::membership::MAX_VOTING_DIRECTORS;
+use lvsmesh_core::fleet::membership::MAX_VOTING_DIRECTORS;
+use lvsmesh_core::health::service_health::Facts;
 use lvsmesh_core::model::{NodeId, SetName};
-use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::{DirectorState, Severity, TrackResult};

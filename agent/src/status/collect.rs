@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use lvsmesh_core::document::advice_on_voters;
-use lvsmesh_core::kernel_planner::ServiceView;
+use lvsmesh_core::fleet::peer_identity::SECOND_INIT;
+use lvsmesh_core::kernel_target::ServiceView;
 use lvsmesh_core::model::{Member, NoQuorum};
-use lvsmesh_core::peer_identity::SECOND_INIT;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::{Severity, SyncState};
 use lvsmesh_proto::v1;

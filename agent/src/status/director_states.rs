@@ -1,7 +1,7 @@
 //! Each director's state, such as holder or standby, and the time at which it entered that state.
 
-use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::events::Kind;
+use lvsmesh_core::failover::director_ranking::Fitness;
 use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;

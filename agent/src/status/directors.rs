@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::change_preview::no_standby_notes;
-use lvsmesh_core::director_ranking::Criterion;
+use lvsmesh_core::change::preview::no_standby_notes;
+use lvsmesh_core::failover::director_ranking::Criterion;
 use lvsmesh_core::failover::{FleetView, Loss};
-use lvsmesh_core::health_probes::HealthView;
-use lvsmesh_core::kernel_planner::set_directors;
+use lvsmesh_core::health::probes::HealthView;
+use lvsmesh_core::health::service_health::Reason;
+use lvsmesh_core::kernel_target::set_directors;
 use lvsmesh_core::model::{Member, SetName, Vip, text};
-use lvsmesh_core::service_health::Reason;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::{DirectorState, Severity};
 use lvsmesh_proto::internal::v1::{Opinion, SelfResponse};

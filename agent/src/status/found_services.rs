@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::kernel_planner::found_services::Preview;
-use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
+use lvsmesh_core::kernel_target::found_services::Preview;
+use lvsmesh_core::kernel_target::{RealServerView, ServiceView};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use lvsmesh_core::kernel_planner;
-use lvsmesh_core::service_health::Facts;
+use lvsmesh_core::health::service_health::Facts;
+use lvsmesh_core::kernel_target;
 use lvsmesh_core::state::{HistoricalState, State};
 use lvsmesh_proto::internal::status::{DirectorState, Severity};
 use lvsmesh_proto::v1;
@@ -22,7 +22,7 @@ pub(crate) fn past_status(
     past: &HistoricalState,
     answered_by: &str,
 ) -> v1::StatusResponse {
-    let views = kernel_planner::explain(&past.state);
+    let views = kernel_target::explain(&past.state);
     let members = past.with_members(state);
     let document = past.state.document();
     let facts = Facts {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::plan::{Destination, ServiceKey, VirtualService};
+use lvsmesh_core::kernel_diff::{Destination, ServiceKey, VirtualService};
 use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::{Ipvs, Listing, Statistics};
 use lvsmesh_proto::v1;

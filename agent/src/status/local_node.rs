@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::command::Command;
-use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::failover::SetReport;
+use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
 use lvsmesh_core::failover::is_drained;
-use lvsmesh_core::health_probes::HealthView;
-use lvsmesh_core::kernel_planner::Interfaces;
+use lvsmesh_core::health::probes::HealthView;
+use lvsmesh_core::kernel_target::Interfaces;
 use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use lvsmesh_core::command::{SourceStatus, Verdict};
 use lvsmesh_core::discovery::unlisted_reason;
-use lvsmesh_core::kernel_planner::discovery_pause;
+use lvsmesh_core::kernel_target::discovery_pause;
 use lvsmesh_core::model::{Pool, PoolSource, RealServer};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::SyncState;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use lvsmesh_core::command::{Announcement, Export, Route};
-use lvsmesh_core::kernel_planner;
+use lvsmesh_core::health::service_health::Level;
+use lvsmesh_core::kernel_target;
 use lvsmesh_core::model::{Member, Vip};
 use lvsmesh_core::routed_vips::directors;
-use lvsmesh_core::service_health::Level;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
@@ -49,7 +49,7 @@ fn status_from_routes(
         routed: Some(v1::RoutedStatus {
             directors: routes.into_iter().map(|(_, route)| route).collect(),
             ipvs_services: services
-                .flat_map(|it| kernel_planner::service_keys(it, vip))
+                .flat_map(|it| kernel_target::service_keys(it, vip))
                 .map(|key| format_service_key(&key))
                 .collect(),
             sync: document.fleet.ipvs.sync.is_some(),

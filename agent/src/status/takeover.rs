@@ -1,7 +1,7 @@
 //! Finds what rules out taking a VIP group from another VRRP router. What only may prevent it is no obstacle, because
 //! `lvsctl vip take` then tries.
 
-use lvsmesh_core::director_ranking::Fitness;
+use lvsmesh_core::failover::director_ranking::Fitness;
 use lvsmesh_core::model::{Member, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{Stream, stream};
-use lvsmesh_core::plan::ServiceKey;
+use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tokio::sync::Mutex;

@@ -1,7 +1,7 @@
 //! The status of VIP groups on trial, and their problems.
 
+use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::service_health::Level;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;

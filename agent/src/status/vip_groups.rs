@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::director_ranking::Fitness;
+use lvsmesh_core::failover::director_ranking::Fitness;
 use lvsmesh_core::failover::{ClaimProgress, ClaimReport};
+use lvsmesh_core::health::service_health::{Facts, Level, Reason};
 use lvsmesh_core::model::{NodeId, Vip};
-use lvsmesh_core::service_health::{Facts, Level, Reason};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::{LEASE_AUTHORITY, Severity};

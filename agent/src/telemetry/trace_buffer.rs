@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use lvsmesh_core::change_trace::Step;
+use lvsmesh_core::change::trace::Step;
 use lvsmesh_core::state::MAX_REVISIONS;
 use opentelemetry::trace::{SpanId, TraceId};
 use opentelemetry::{Context, KeyValue, Value};

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
+use lvsmesh_core::fleet::peer_identity::NodeCertificate;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_identity::NodeCertificate;
 use lvsmesh_core::pki::operators::OperatorRole;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};

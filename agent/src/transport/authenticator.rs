@@ -1,5 +1,5 @@
 //! Adds this node's identity to every request and response between agents, and verifies the peer's identity with
-//! [`lvsmesh_core::peer_identity`].
+//! [`lvsmesh_core::fleet::peer_identity`].
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -9,8 +9,8 @@ use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response};
+use lvsmesh_core::fleet::peer_identity::{Claim, FleetView, Mismatch};
 use lvsmesh_core::model::{Member, NodeId};
-use lvsmesh_core::peer_identity::{Claim, FleetView, Mismatch};
 use lvsmesh_core::state::State;
 use tonic::body::Body;
 use tonic::{Code, Status};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use lvsmesh_core::peer_paths::VerifiedSpare;
+use lvsmesh_core::fleet::peer_paths::VerifiedSpare;
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
 use tokio::net::TcpStream;

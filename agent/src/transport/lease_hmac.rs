@@ -4,10 +4,10 @@
 //! machine makes replayed datagrams harmless.
 
 use hmac::{Hmac, Mac as _};
+use lvsmesh_core::fleet::peer_paths::Probe;
 use lvsmesh_core::lease::Message;
 use lvsmesh_core::lease::wire::{self, AUTHENTICATOR_LEN, Header, MAX_LEN};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_paths::Probe;
 use lvsmesh_core::vip_engine::Heartbeat;
 use sha2::Sha256;
 

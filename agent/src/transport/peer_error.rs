@@ -3,8 +3,8 @@
 use std::error::Error;
 use std::io;
 
+use lvsmesh_core::fleet::peer_identity::Mismatch;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_identity::Mismatch;
 use tonic::{Code, Status};
 
 use super::channels::{one_line, reason};

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use lvsmesh_core::peer_paths::VerifiedSpare;
+use lvsmesh_core::fleet::peer_paths::VerifiedSpare;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::metadata::MetadataMap;

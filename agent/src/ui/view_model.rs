@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::command::RevisionSummary;
 use lvsmesh_core::events::Event;
+use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::model::PoolIndex;
 use lvsmesh_core::model::SetName;
-use lvsmesh_core::released_text::AuditedCommand;
-use lvsmesh_core::service_health::Level;
 use lvsmesh_core::state::State;
+use lvsmesh_core::stored_text::AuditedCommand;
 use lvsmesh_proto::internal::status::DirectorState;
 use lvsmesh_proto::v1::{
     DirectorRoute, NodeStatus, RealServerStatus, ServiceStatus, StatusResponse, TrackedItem,
@@ -327,7 +327,7 @@ mod tests {
     #[test]
     fn each_timeline_entry_is_sent_once() {
         let mut fleet = TestFleet::new();
-        fleet.apply_command(Command::Seen(vec![]));
+        fleet.apply_command(Command::Observed(vec![]));
         let mut cursor = TimelineCursor::default();
         let first = timeline_json(&fleet.state, vec![], &mut cursor).expect("there is a revision");
         assert_eq!((&first["all"], &first["events"][0][1]), (&json!(true), &json!("change")));

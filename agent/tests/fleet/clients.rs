@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use lvsmesh_core::version::OLDEST;
 use lvsmesh_proto::v1::control_client::ControlClient;
-use lvsmesh_proto::v1::{ApplyOnTrialRequest, ApplyRequest, GetRequest, StatusRequest};
+use lvsmesh_proto::v1::{ApplyOnTrialRequest, ApplyRequest, GetRequest, Ipvs, StatusRequest};
 use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
 use tonic::Code;
@@ -157,7 +157,8 @@ async fn client_without_the_oldest_level_reads_every_key_and_cannot_apply() {
     let leader = fleet.start_first_agent("n1", &["director"]).await;
     let follower = fleet.start_joined_agent("n2", &["director"], &leader).await;
     let mut change = apply_request(1, None);
-    change.document.as_mut().unwrap().pools[0].suspect = Some(false);
+    let ipvs = Ipvs { notrack: true, ..Ipvs::default() };
+    change.document.as_mut().unwrap().fleet.as_mut().unwrap().ipvs = Some(ipvs);
     leader.control().apply(change).await.unwrap();
 
     for level in [None, Some(OLDEST - 1)] {
@@ -165,7 +166,7 @@ async fn client_without_the_oldest_level_reads_every_key_and_cannot_apply() {
             let mut client = ControlClient::new(channel(agent));
             let read = client.get(declaring(level, GetRequest::default())).await.unwrap();
             assert_eq!(read.get_ref().revision, 1);
-            assert_eq!(read.into_inner().document.unwrap().pools[0].suspect, Some(false));
+            assert!(read.into_inner().document.unwrap().fleet.unwrap().ipvs.unwrap().notrack);
 
             let change = Some(apply_request(2, None));
             let pending = ApplyOnTrialRequest { change, confirm_within_ms: 60_000 };

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::finding::{Check, Finding};
-use crate::kernel_planner::Interfaces;
+use crate::kernel_target::Interfaces;
 use crate::model::PoolIndex;
 use crate::model::{Document, Member, Role, Vip};
 use crate::state::State;

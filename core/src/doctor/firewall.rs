@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use super::finding::{Check, Finding, Severity};
 use super::ruleset::Fate;
 use super::service_packets::{PacketRoutes, ServicePackets, nat_servers};
-use crate::data_path::{Diagnosis, Hop, Listener};
+use crate::health::data_path::{Diagnosis, Hop, Listener};
 use crate::model::{Document, Forwarding, Service};
 
 /// Maximum number of services that a finding names.
@@ -273,7 +273,7 @@ impl Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data_path::Server;
+    use crate::health::data_path::Server;
     use crate::model::{Listen, Marking, PortRange, Protocol, Vip};
 
     const FIREWALLD: &str = include_str!("../../../tests/data/firewalld-1.3.3.nft");

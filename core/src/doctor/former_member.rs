@@ -12,7 +12,7 @@ pub fn former_member_hint(state: &State, source: IpAddr, is_agent: bool) -> Opti
     if state.members().any(|member| member.addresses.contains(&source)) {
         return None;
     }
-    let directors = || state.departed().filter(|member| member.is_director());
+    let directors = || state.former_members().filter(|member| member.is_director());
     if let Some(member) = directors().filter(|it| it.addresses.contains(&source)).last() {
         return Some(format!(
             "that is the address of former member {}: if its agent still runs, stop it and run `lvs-agent leave` there",

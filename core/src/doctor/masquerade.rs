@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use super::addressing::OwnInterface;
 use super::finding::{Check, Finding};
 use super::ruleset::{Packet, Ruleset};
-use crate::kernel_planner::Interfaces;
+use crate::kernel_target::Interfaces;
 use crate::model::{Attach, Document, Vip};
 
 /// A VIP group with a subnet for which `masquerade` would choose an address outside that subnet.

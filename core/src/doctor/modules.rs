@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::finding::{Check, Finding};
 use super::node_roles::Purpose;
-use crate::plan::forwarding::TunnelKind;
+use crate::kernel_diff::forwarding::TunnelKind;
 
 /// The name of the IPVS module.
 pub const IPVS: &str = "ip_vs";

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use super::finding::{Check, Finding};
 use super::node_roles::Purpose;
-use crate::plan::forwarding::{Tunnel, TunnelKind};
-use crate::plan::{Address, LOOPBACK, ServiceKey};
+use crate::kernel_diff::forwarding::{Tunnel, TunnelKind};
+use crate::kernel_diff::{Address, LOOPBACK, ServiceKey};
 
 /// The MTU of most client networks.
 const TYPICAL_CLIENT_MTU: u32 = 1500;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use crate::kernel_diff::{NodePlan, Sysctl, Want, arp_sysctls};
 use crate::model::Role;
-use crate::plan::{NodePlan, Sysctl, Want, arp_sysctls};
 
 /// A machine's roles in the fleet and its desired kernel state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

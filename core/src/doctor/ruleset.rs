@@ -13,7 +13,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use crate::plan::CONNTRACK_TABLE;
+use crate::kernel_diff::CONNTRACK_TABLE;
 use condition::{Condition, Match};
 pub(super) use condition::{Host, Packet};
 pub(super) use state_filters::StateFilter;

@@ -7,7 +7,7 @@
 use std::net::IpAddr;
 
 use super::ruleset::{Fate, Hook, Host, Packet, Ruleset, StateFilter};
-use crate::data_path::{Listener, Server};
+use crate::health::data_path::{Listener, Server};
 use crate::model::{Document, Forwarding, Listen, Protocol, Service, Vip};
 
 /// The interfaces that a director's packets use. A list has the alternatives, and is empty if they are not known.

@@ -2,7 +2,7 @@
 
 use super::finding::{Check, Finding};
 use super::node_roles::Purpose;
-use crate::plan::Sysctl;
+use crate::kernel_diff::Sysctl;
 
 /// One line of a sysctl configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ fn effective_setting<'a>(settings: &'a [Setting], sysctl: &Sysctl) -> Option<&'a
 }
 
 pub(super) fn check_sysctl_files(settings: &[Setting], purpose: &Purpose) -> Vec<Finding> {
-    let finding = |(sysctl, want): (Sysctl, crate::plan::Want)| {
+    let finding = |(sysctl, want): (Sysctl, crate::kernel_diff::Want)| {
         let setting = effective_setting(settings, &sysctl)?;
         let value = setting.value.filter(|value| !want.accepts(*value))?;
         let problem =

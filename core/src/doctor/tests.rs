@@ -6,9 +6,9 @@ use super::modules::Presence;
 use super::ports::Obstacle;
 use super::*;
 use crate::document::{Value, decode};
+use crate::kernel_diff::forwarding::{GuePort, Tunnel, TunnelKind};
+use crate::kernel_diff::{NodePlan, ServiceKey, ServiceSpec, VirtualService};
 use crate::model::{Protocol, Role, Vip};
-use crate::plan::forwarding::{GuePort, Tunnel, TunnelKind};
-use crate::plan::{NodePlan, ServiceKey, ServiceSpec, VirtualService};
 
 const VIP: [u8; 4] = [192, 0, 2, 100];
 
@@ -56,7 +56,7 @@ fn healthy_machine() -> (Machine, Purpose) {
         ..NodePlan::default()
     };
     plan.real_server.addresses.insert(VIP.into());
-    plan.real_server.sysctls = crate::plan::arp_sysctls(&[VIP.into()].into()).collect();
+    plan.real_server.sysctls = crate::kernel_diff::arp_sysctls(&[VIP.into()].into()).collect();
     plan.real_server.paths.tunnels.insert(tunnel.name(), tunnel);
     let purpose = Purpose {
         is_all_on_trial: false,
@@ -81,7 +81,8 @@ fn healthy_machine() -> (Machine, Purpose) {
             .map(|name| (name, Presence::There))
             .collect(),
         interfaces: vec![eth0],
-        addresses: [address("eth0", [192, 0, 2, 1]), address(crate::plan::LOOPBACK, VIP)].into(),
+        addresses: [address("eth0", [192, 0, 2, 1]), address(crate::kernel_diff::LOOPBACK, VIP)]
+            .into(),
         settings: sysctls::read("/etc/sysctl.d/10-a.conf", "net.ipv4.conf.all.arp_ignore = 2"),
         filters: [("all".into(), 1), ("eth0".into(), 1)].into(),
         process: Process {

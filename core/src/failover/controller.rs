@@ -9,7 +9,9 @@ use std::time::Duration;
 use super::posture::{Penalty, Posture};
 use super::reports::REPORT_TTL;
 use super::view::{FleetView, Hold, Move, NodeView, Route};
-use crate::director_ranking::{CONFIRM_DELAY, Criterion, Damping, Fitness, Programs, Score};
+use crate::failover::director_ranking::{
+    CONFIRM_DELAY, Criterion, Damping, Fitness, Programs, Score,
+};
 use crate::model::NodeId;
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::{Policy, Takeover};

@@ -2,8 +2,8 @@
 
 use super::outage::{Loss, Outage};
 use super::view::{FleetView, Hold, NodeView, TRACK_PENDING_REASON};
-use crate::director_ranking::Programs;
-use crate::membership::missing_vote_reason;
+use crate::failover::director_ranking::Programs;
+use crate::fleet::membership::missing_vote_reason;
 use crate::model::NodeId;
 
 impl FleetView {

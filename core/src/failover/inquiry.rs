@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::view::{FleetView, Hold, Move, NodeView};
-use crate::director_ranking::Criterion;
+use crate::failover::director_ranking::Criterion;
 use crate::model::NodeId;
 use crate::time::Mono;
 

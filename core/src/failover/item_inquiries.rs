@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::controller::TICK;
 use super::inquiry::{Inquiries, Inquiry, Question, Subject, questions_of};
-use crate::director_ranking::CONFIRM_DELAY;
+use crate::failover::director_ranking::CONFIRM_DELAY;
 use crate::lease::wire::fleet_hash;
 use crate::model::NodeId;
 use crate::time::Mono;

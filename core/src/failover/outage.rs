@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::view::{FleetView, Hold, NodeView, TRACK_PENDING_REASON};
-use crate::director_ranking::{Criterion, Programs};
+use crate::failover::director_ranking::{Criterion, Programs};
 use crate::model::{Document, NodeId, SetName};
 use crate::vrrp::no_quorum_fallback::Policy;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::director_ranking::{Fitness, Programs};
+use crate::failover::director_ranking::{Fitness, Programs};
 use crate::vrrp::no_quorum_fallback::{Takeover, TakeoverPolicy};
 
 /// A director's faults as one number that fits into a VRRP priority. 0 is healthy, and higher is worse.

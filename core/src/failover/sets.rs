@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::view::{FleetView, Hold, Move, NodeView, Route, policy};
-use crate::director_ranking::{Criterion, Deficit, Programs, Score};
-use crate::health_probes::HealthView;
-use crate::kernel_planner::set_directors;
+use crate::failover::director_ranking::{Criterion, Deficit, Programs, Score};
+use crate::health::probes::HealthView;
+use crate::kernel_target::set_directors;
 use crate::model::{NodeId, SetName};
 use crate::state::State;
 use crate::vrrp::no_quorum_fallback::Policy;

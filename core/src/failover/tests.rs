@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::*;
 use super::{Controllers, SetReport};
-use crate::director_ranking::{Fitness, Programs};
+use crate::failover::director_ranking::{Fitness, Programs};
 use crate::model::{NodeId, SetName};
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::Policy;

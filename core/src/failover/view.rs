@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::inquiry::Inquiry;
 use super::senders::SenderId;
 use super::sets::SetReport;
-use crate::director_ranking::{Criterion, Deficit, Fitness, Programs, rank};
+use crate::failover::director_ranking::{Criterion, Deficit, Fitness, Programs, rank};
 use crate::model::{NodeId, SetName};
 use crate::state::State;
 use crate::vrrp::no_quorum_fallback::Policy;

@@ -4,7 +4,7 @@
 //!
 //! 1. Here: add it to [`CheckKind`], [`CheckKind::ALL`] and [`CheckKind::name`], and its settings to [`Check`]. It has
 //!    a port and connects by TCP, unless [`CheckKind::has_port`] and [`CheckKind::connects`] exclude it. Review the
-//!    other predicates too, and `core/src/health_probes/suspects.rs` if it uses UDP: the compiler reports neither.
+//!    other predicates too, and `core/src/health/probes/suspects.rs` if it uses UDP: the compiler reports neither.
 //! 2. `core/src/document/feature_level/pool.rs`: give it a level.
 //! 3. `proto/lvsmesh/v1/desired.proto` and `proto/src/convert/document/check.rs`: store and send it.
 //! 4. `agent/src/health/probe.rs` and a new file in `probe/`: implement the probe. It must fail on a garbage response.
@@ -17,8 +17,8 @@
 //! If it has keys of its own:
 //!
 //! 1. `core/src/document/health_check.rs`: declare and validate them, and list them in `KIND_SPECIFIC_KEYS`.
-//! 2. `core/src/change_preview/keys.rs`: classify what clients can notice when each changes.
-//! 3. `ctl/src/command/debug/redact_text.rs`: classify each as secret or public.
+//! 2. `core/src/change/preview/keys.rs`: classify what clients can notice when each changes.
+//! 3. `ctl/src/command/inspect/debug/redact_text.rs`: classify each as secret or public.
 //! 4. `core/src/document/arbitrary.rs`: generate values for them.
 
 mod udp_payload;

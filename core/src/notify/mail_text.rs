@@ -7,10 +7,10 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 
 use crate::events::{Event, Kind};
-use crate::kernel_planner::{ServiceView, explain};
+use crate::health::service_health::{Facts, Holding, Level, Reason};
+use crate::kernel_target::{ServiceView, explain};
 use crate::model::SetName;
 use crate::model::text;
-use crate::service_health::{Facts, Holding, Level, Reason};
 use crate::state::State;
 
 /// Maximum number of items in the subject.
@@ -421,7 +421,7 @@ mod tests {
         for command in [
             Command::Admit(candidate("lvs-2", 2)),
             Command::Apply(apply),
-            Command::Seen(vec![held]),
+            Command::Observed(vec![held]),
         ] {
             state.apply(state.applied() + 1, command);
         }
@@ -460,7 +460,7 @@ mod tests {
         let reason = "lvs-1 is unreachable".to_owned();
         let moved = Fact::Holds { node: NodeId(2), why: reason };
         let commands =
-            vec![Command::Seen(vec![moved]), Command::Seen(vec![Fact::Silent(NodeId(1))])];
+            vec![Command::Observed(vec![moved]), Command::Observed(vec![Fact::Silent(NodeId(1))])];
         insta::assert_snapshot!(mail_after_commands(&mut fleet_with_two_services(2), commands), @r"
         blue: VIPs on lvs-2, node lvs-1 lost
 
@@ -490,11 +490,13 @@ mod tests {
         let (author, message) = (String::new(), String::new());
         let apply = Apply { document, expected_revision: None, author, message, unix_ms: 0 };
         let held = Fact::HoldsSet { set: set.clone(), node: NodeId(2), why: String::new() };
-        let mail =
-            mail_after_commands(&mut state, vec![Command::Apply(apply), Command::Seen(vec![held])]);
+        let mail = mail_after_commands(
+            &mut state,
+            vec![Command::Apply(apply), Command::Observed(vec![held])],
+        );
         let start = "blue: set api on lvs-2\n\nlvs-1 holds failover set default.\nlvs-2 holds failover set api.\n";
         assert!(mail.starts_with(start), "{mail}");
-        let lost = Command::Seen(vec![Fact::SetUnheld { set, why: "no carrier".into() }]);
+        let lost = Command::Observed(vec![Fact::SetUnheld { set, why: "no carrier".into() }]);
         let mail = mail_after_commands(&mut state, vec![lost]);
         let status = "No director holds failover set api: its services are unreachable.\nService web is up.\n\n";
         assert!(mail.contains(status), "{mail}");

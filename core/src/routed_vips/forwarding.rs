@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::plan::{NodePlan, Observed, Op, Plan, ServiceKey, arp_sysctls};
+use crate::kernel_diff::{NodePlan, Observed, Op, Plan, ServiceKey, arp_sysctls};
 
 /// The state of one routed VIP group in one director's kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

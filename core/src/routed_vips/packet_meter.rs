@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::plan::ServiceKey;
+use crate::kernel_diff::ServiceKey;
 
 /// The incoming packet count of each service.
 pub type PacketCounters = BTreeMap<ServiceKey, u64>;

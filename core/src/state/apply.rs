@@ -69,7 +69,7 @@ impl State {
 
     pub(super) fn execute_command(&mut self, command: Command, unix_ms: u64) -> Outcome {
         match command {
-            Command::Asked { act, command } => {
+            Command::Audited { record: act, command } => {
                 self.execute_audited(act, command.map(|command| *command), unix_ms)
             }
             Command::AddOperator { operator, unix_ms } => {
@@ -94,10 +94,10 @@ impl State {
                 });
                 outcome.unwrap_or_else(Outcome::Rejected)
             }
-            Command::Try(change) => {
+            Command::ApplyPending(change) => {
                 self.apply_tentative_change(change, unix_ms).unwrap_or_else(Outcome::Rejected)
             }
-            Command::Trial { revision, fate: update } => self
+            Command::Confirmation { revision, update } => self
                 .update_pending_change(revision, update, unix_ms)
                 .unwrap_or_else(Outcome::Rejected),
             Command::Admit(candidate) => Outcome::Admitted { id: self.admit_member(candidate) },
@@ -128,11 +128,11 @@ impl State {
                 self.record_suspects(changes);
                 Outcome::Noted
             }
-            Command::Ratings(ratings) => {
+            Command::DynamicWeights(ratings) => {
                 self.record_dynamic_weights(ratings);
                 Outcome::Noted
             }
-            Command::Shares(shares) => {
+            Command::SlowStart(shares) => {
                 self.slow_starts.advance(shares);
                 Outcome::Noted
             }
@@ -150,7 +150,7 @@ impl State {
                     drains_and_overrides.end_reboot_drains(&places, events);
                 })
             }
-            Command::Override { places, said: new } => {
+            Command::Override { places, value: new } => {
                 self.update_drains_and_overrides(&places, |drains_and_overrides, _| {
                     drains_and_overrides.overrides.set(&places, new.as_ref());
                 })
@@ -213,7 +213,7 @@ impl State {
                 self.raise_cluster_version(level);
                 Outcome::Noted
             }
-            Command::Seen(facts) => {
+            Command::Observed(facts) => {
                 self.raise_cluster_version(IMPLIED_VERSION);
                 self.events.record_facts(
                     facts,

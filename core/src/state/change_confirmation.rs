@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::State;
 use super::pending_change::PendingChange;
-use crate::command::{Apply, ConfirmationUpdate, Outcome, Rejection, TentativeChange};
+use crate::command::{Apply, ConfirmationUpdate, Outcome, Rejection, UnconfirmedChange};
 use crate::events::{Event, Kind};
 use crate::model::text;
 
@@ -36,10 +36,10 @@ impl State {
 
     pub(super) fn apply_tentative_change(
         &mut self,
-        change: TentativeChange,
+        change: UnconfirmedChange,
         unix_ms: u64,
     ) -> Result<Outcome, Rejection> {
-        let TentativeChange { amend, within_ms, well: healthy_before } = change;
+        let UnconfirmedChange { amend, within_ms, healthy_before } = change;
         let author = amend.author.clone();
         let (revision, mut before) = (self.revision(), Arc::clone(self.declared_document()));
         if revision == 0 {
@@ -51,7 +51,7 @@ impl State {
             return Ok(outcome);
         }
         let (back_to, before, healthy_before) = match pending {
-            Some(pending) => (pending.back_to, pending.before, pending.well),
+            Some(pending) => (pending.back_to, pending.before, pending.healthy_before),
             None => (revision, before, healthy_before),
         };
         let timeout = text::duration(Duration::from_millis(within_ms));
@@ -69,7 +69,7 @@ impl State {
             left_ms,
             index,
             unix_ms,
-            well: healthy_before,
+            healthy_before,
         });
         Ok(outcome)
     }
@@ -82,7 +82,7 @@ impl State {
     ) -> Result<Outcome, Rejection> {
         let (index, current) = (self.applied_index, self.revision());
         let Some(pending) = self.pending_change.as_mut().filter(|_| current == revision) else {
-            return Err(Rejection::NotOnTrial { revision });
+            return Err(Rejection::NotPending { revision });
         };
         match update {
             ConfirmationUpdate::Left(left_ms) => {

@@ -70,13 +70,13 @@ impl Events {
             Fact::Works(partner) => reported.failing.contains(partner),
             Fact::Regained { since_ms, .. } => reported.without_quorum != *since_ms,
             Fact::Sending { target, upto } => {
-                let progress = reported.told.get(target);
+                let progress = reported.delivery_progress.get(target);
                 progress.is_some_and(|progress| {
                     *upto > progress.done.max(progress.begun) && *upto <= reported.last
                 })
             }
             Fact::Sent { target, upto } => reported
-                .told
+                .delivery_progress
                 .get(target)
                 .is_some_and(|progress| *upto > progress.done && *upto <= reported.last),
         }
@@ -198,11 +198,11 @@ impl Events {
                 Event { reason, ..Event::new(Kind::NoQuorum) }
             }
             Fact::Sending { target, upto } => {
-                self.reported.told.entry(target).or_default().begun = upto;
+                self.reported.delivery_progress.entry(target).or_default().begun = upto;
                 return;
             }
             Fact::Sent { target, upto } => {
-                self.reported.told.entry(target).or_default().done = upto;
+                self.reported.delivery_progress.entry(target).or_default().done = upto;
                 return;
             }
         };
@@ -261,12 +261,12 @@ impl Events {
         if *affected_pools == AffectedPools::All {
             // A new notification target receives only future events.
             let initial_progress = NotificationProgress { done: self.reported.last, begun: 0 };
-            let progress = &self.reported.told;
+            let progress = &self.reported.delivery_progress;
             let targets = document.fleet.notifications.targets();
             let targets = targets.map(|target| {
                 (target.to_owned(), progress.get(target).copied().unwrap_or(initial_progress))
             });
-            self.reported.told = targets.collect();
+            self.reported.delivery_progress = targets.collect();
             let sets = document.failover_sets();
             self.reported.set_holders.retain(|set, _| sets.contains(set));
             self.reported.unheld_sets.retain(|set| sets.contains(set));

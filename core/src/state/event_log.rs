@@ -48,7 +48,7 @@ pub struct ReportedState {
     /// Whether each pool meets its quorum. Pools that have never met it are omitted.
     pub pools: BTreeMap<String, bool>,
     /// Delivery progress of each notification target.
-    pub told: BTreeMap<String, NotificationProgress>,
+    pub delivery_progress: BTreeMap<String, NotificationProgress>,
     /// Discovery sources, registries and notification targets that are failing.
     pub failing: BTreeSet<MonitoredComponent>,
     /// For each named failover set that has had a holder: the name of its current or last one.
@@ -215,15 +215,17 @@ impl AffectedPools {
     pub(super) fn for_command(command: &Command) -> Self {
         match command {
             Command::Health(changes) => Self::only(changes.iter().map(|change| &change.pool)),
-            Command::Ratings(ratings) => Self::only(ratings.iter().map(|rating| &rating.pool)),
+            Command::DynamicWeights(ratings) => {
+                Self::only(ratings.iter().map(|rating| &rating.pool))
+            }
             Command::Discovered(discovered) => Self::Only(vec![discovered.pool.clone()]),
-            Command::Asked { command, .. } => {
+            Command::Audited { command, .. } => {
                 command.as_deref().map_or(Self::None, Self::for_command)
             }
             Command::Apply(_)
             | Command::Amend(_)
-            | Command::Try(_)
-            | Command::Trial { fate: ConfirmationUpdate::TakenBack { .. }, .. }
+            | Command::ApplyPending(_)
+            | Command::Confirmation { update: ConfirmationUpdate::TakenBack { .. }, .. }
             | Command::Admit(_)
             | Command::Remove { .. }
             | Command::Enrol(_)
@@ -232,14 +234,14 @@ impl AffectedPools {
             | Command::Merge(_)
             | Command::Override { .. }
             | Command::EndOverrides { .. } => Self::All,
-            Command::Trial {
-                fate: ConfirmationUpdate::Left(_) | ConfirmationUpdate::Confirmed { .. },
+            Command::Confirmation {
+                update: ConfirmationUpdate::Left(_) | ConfirmationUpdate::Confirmed { .. },
                 ..
             }
             | Command::CreateToken { .. }
             | Command::RevokeToken { .. }
             | Command::Ready(_)
-            | Command::Shares(_)
+            | Command::SlowStart(_)
             | Command::Suspect(_)
             | Command::Reports(_)
             | Command::Authority(_)
@@ -250,7 +252,7 @@ impl AffectedPools {
             | Command::SetFleetId(_)
             | Command::Routes { .. }
             | Command::DrainDirector { .. }
-            | Command::Seen(_) => Self::None,
+            | Command::Observed(_) => Self::None,
         }
     }
 }

@@ -48,7 +48,7 @@ pub struct RecentChanges {
 
 /// Returns the targets of a drain or override command, and true if it is an override.
 pub(super) fn drain_or_override_targets(command: &Command) -> Option<(&[Place], bool)> {
-    if let Command::Asked { command, .. } = command {
+    if let Command::Audited { command, .. } = command {
         drain_or_override_targets(command.as_deref()?)
     } else if let Command::Drain { places, .. } | Command::Rebooted { places } = command {
         Some((places, false))
@@ -60,7 +60,7 @@ pub(super) fn drain_or_override_targets(command: &Command) -> Option<(&[Place], 
 }
 
 fn replace_targets(command: &mut Command, kept: Vec<Place>) {
-    if let Command::Asked { command: Some(inner), .. } = command {
+    if let Command::Audited { command: Some(inner), .. } = command {
         replace_targets(inner, kept);
     } else if let Command::Drain { places, .. }
     | Command::Rebooted { places }
@@ -112,7 +112,7 @@ impl State {
         let Some((places, overrides)) = drain_or_override_targets(command) else {
             return (Some(command.clone()), Vec::new());
         };
-        let (author, description) = if let Command::Asked { act, .. } = command {
+        let (author, description) = if let Command::Audited { record: act, .. } = command {
             (&*act.author, &*act.what)
         } else {
             ("", "")

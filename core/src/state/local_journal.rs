@@ -16,7 +16,7 @@ use crate::command::{
     Command, Discovered, DynamicWeight, HealthChange, LocalChange, Merge, SourceStatus,
 };
 use crate::events::{Event, Fact};
-use crate::health_probes::routed_pools;
+use crate::health::probes::routed_pools;
 use crate::model::PoolSource;
 
 /// Maximum number of commands before a journal is compacted to its net effect, which loses individual events.
@@ -129,10 +129,12 @@ impl Journal {
             self.append(view, unix_ms, command);
         }
         let upto = view.events().reported_state().last;
-        for (target, _) in
-            reported.told.into_iter().filter(|(_, progress)| progress.done >= last_notified)
+        for (target, _) in reported
+            .delivery_progress
+            .into_iter()
+            .filter(|(_, progress)| progress.done >= last_notified)
         {
-            self.append(view, unix_ms, Command::Seen(vec![Fact::Sent { target, upto }]));
+            self.append(view, unix_ms, Command::Observed(vec![Fact::Sent { target, upto }]));
         }
     }
 
@@ -231,7 +233,7 @@ impl Journal {
         let changed = results.filter(|it| replicated.discovered(&it.pool) != Some(it));
         let mut commands: Vec<Command> = changed.cloned().map(Command::Discovered).collect();
         for Pending { command, base_index, .. } in &self.pending {
-            if let Command::Ratings(updates) = command {
+            if let Command::DynamicWeights(updates) = command {
                 weights.extend(
                     updates.iter().map(|it| ((it.pool.as_str(), it.real_server), it.clone())),
                 );
@@ -240,7 +242,7 @@ impl Journal {
             }
         }
         commands.extend(
-            (!weights.is_empty()).then(|| Command::Ratings(weights.into_values().collect())),
+            (!weights.is_empty()).then(|| Command::DynamicWeights(weights.into_values().collect())),
         );
         commands
             .extend((!health.is_empty()).then(|| Command::Health(health.into_values().collect())));
@@ -260,9 +262,9 @@ pub fn is_drain_or_override(command: &Command) -> bool {
 fn server_result_count(command: &Command) -> usize {
     if let Command::Health(changes) | Command::Suspect(changes) = command {
         changes.len()
-    } else if let Command::Ratings(ratings) = command {
+    } else if let Command::DynamicWeights(ratings) = command {
         ratings.len()
-    } else if let Command::Shares(shares) = command {
+    } else if let Command::SlowStart(shares) = command {
         shares.len()
     } else if let Command::Discovered(result) = command {
         result.real_servers.len()
@@ -274,7 +276,7 @@ fn server_result_count(command: &Command) -> usize {
 /// Returns the event that a notification progress command refers to. The timestamp is cleared, because the log may have
 /// the same event from an earlier proposal.
 fn notified_event(state: &State, command: &Command) -> Option<Event> {
-    let Command::Seen(facts) = command else { return None };
+    let Command::Observed(facts) = command else { return None };
     let [Fact::Sending { upto, .. } | Fact::Sent { upto, .. }] = facts.as_slice() else {
         return None;
     };

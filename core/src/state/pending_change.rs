@@ -21,8 +21,8 @@ pub struct PendingChange {
     /// When `left_ms` was recorded, in Unix milliseconds by the leader's wall clock. For display only.
     pub unix_ms: u64,
     /// Services and VIP groups that were healthy before the change; see
-    /// [`TentativeChange`](crate::command::TentativeChange).
-    pub well: Vec<String>,
+    /// [`UnconfirmedChange`](crate::command::UnconfirmedChange).
+    pub healthy_before: Vec<String>,
 }
 
 impl PendingChange {

@@ -55,7 +55,7 @@ impl State {
     /// Returns the last [`MAX_FORMER_MEMBERS`](super::MAX_FORMER_MEMBERS) removed members, oldest first. Such a node
     /// still votes until it is removed from the Raft configuration, so it must stay reachable: with two voters, that
     /// configuration change needs both.
-    pub fn departed(&self) -> impl ExactSizeIterator<Item = &Member> {
+    pub fn former_members(&self) -> impl ExactSizeIterator<Item = &Member> {
         self.former_members.iter()
     }
 

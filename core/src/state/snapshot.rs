@@ -17,7 +17,7 @@ impl State {
             history: self.history.clone(),
             version: self.cluster_version,
             members: self.members.values().cloned().collect(),
-            departed: self.former_members.iter().cloned().collect(),
+            former_members: self.former_members.iter().cloned().collect(),
             next_id: self.next_node_id,
             readiness: self.readiness.iter().cloned().collect(),
             health: self
@@ -29,22 +29,22 @@ impl State {
                     fault: Some(fault.clone()),
                 })
                 .collect(),
-            shares: self.slow_starts().collect(),
+            slow_starts: self.slow_starts().collect(),
             suspects: Self::default().changes_to_suspects(self.suspects()),
-            ratings: self.dynamic_weights.iter().collect(),
+            dynamic_weights: self.dynamic_weights.iter().collect(),
             discovered: self.discovered.values().cloned().collect(),
-            left: self.removed_addresses.0.iter().copied().collect(),
+            removed_addresses: self.removed_addresses.0.iter().copied().collect(),
             drains: self.drains_and_overrides.drains.0.clone().into_iter().collect(),
             overrides: self.drains_and_overrides.overrides.0.clone().into_iter().collect(),
-            short: self.pools_below_quorum.0.iter().cloned().collect(),
-            doors: self.join_tokens.clone(),
+            pools_below_quorum: self.pools_below_quorum.0.iter().cloned().collect(),
+            join_tokens: self.join_tokens.clone(),
             authorities: self.authorities.clone(),
             lease_keys: self.lease_keys,
             operators: self.operators.clone(),
-            acts: self.audit_log.clone(),
-            answered: self.idempotency_cache.clone(),
+            audit_log: self.audit_log.clone(),
+            idempotency_cache: self.idempotency_cache.clone(),
             events: self.events.clone(),
-            trial: self.pending_change.clone(),
+            pending_change: self.pending_change.clone(),
             routes: self.routes.clone(),
             fleet_id: self.fleet_id,
             recent_changes: (*self.recent_changes).clone(),
@@ -66,7 +66,7 @@ impl State {
             next_node_id: parts.next_id.max(1),
             authorities: parts.authorities,
             lease_keys: parts.lease_keys,
-            pending_change: parts.trial,
+            pending_change: parts.pending_change,
             routes: parts.routes,
             fleet_id: parts.fleet_id,
             recent_changes: Arc::new(parts.recent_changes),
@@ -81,7 +81,7 @@ impl State {
             Arc::make_mut(&mut state.members).insert(id, member);
         }
 
-        for member in parts.departed {
+        for member in parts.former_members {
             let (id, name) = (member.id, member.name.clone());
             let is_invalid = state.member(id).is_some() || id.0 == 0 || id.0 >= state.next_node_id;
             if is_invalid || state.former_members.len() == MAX_FORMER_MEMBERS {
@@ -95,15 +95,15 @@ impl State {
         }
         state.drains_and_overrides.drains = PlaceMap(parts.drains.into_iter().collect());
         state.drains_and_overrides.overrides = PlaceMap(parts.overrides.into_iter().collect());
-        state.join_tokens = parts.doors;
+        state.join_tokens = parts.join_tokens;
         let key_holders = state.join_tokens.keys().map(|(id, _)| id);
         for id in key_holders.filter(|id| state.member(*id).is_none()).collect::<Vec<_>>() {
             state.join_tokens.remove_key(id);
         }
         state.operators = parts.operators;
-        state.audit_log = parts.acts;
-        state.idempotency_cache = parts.answered;
-        state.removed_addresses = RemovedAddresses(parts.left.into_iter().collect());
+        state.audit_log = parts.audit_log;
+        state.idempotency_cache = parts.idempotency_cache;
+        state.removed_addresses = RemovedAddresses(parts.removed_addresses.into_iter().collect());
         state.prune_removed_addresses();
         for readiness in parts.readiness {
             state.record_readiness(readiness);
@@ -111,14 +111,14 @@ impl State {
         state.record_health(parts.health);
         state.record_suspects(parts.suspects);
         let slow_starts = parts
-            .shares
+            .slow_starts
             .into_iter()
             .filter(|share| (1..FULL_WEIGHT_TENTHS).contains(&share.tenths));
         state.slow_starts.0 =
             slow_starts.map(|it| ((it.pool, it.real_server), it.tenths)).collect();
         state.prune_slow_starts(&AffectedPools::All);
-        state.record_dynamic_weights(parts.ratings);
-        state.pools_below_quorum = PoolsBelowQuorum(parts.short.into_iter().collect());
+        state.record_dynamic_weights(parts.dynamic_weights);
+        state.pools_below_quorum = PoolsBelowQuorum(parts.pools_below_quorum.into_iter().collect());
         state.update_pool_quorums(&AffectedPools::All);
         // Restore the events last, to discard those that the calls above emitted.
         state.events = parts.events;

@@ -12,7 +12,7 @@ use super::route_reports::Routes;
 use crate::command::{
     Discovered, Drain, DynamicWeight, HealthChange, Override, Place, Readiness, SlowStartStep,
 };
-use crate::fleet_id::FleetId;
+use crate::fleet::fleet_id::FleetId;
 use crate::model::Member;
 use crate::pki::ca_rotation::Authorities;
 use crate::pki::join_tokens::JoinTokens;
@@ -33,7 +33,7 @@ pub struct Parts {
     /// Current members, in ascending order of ID.
     pub members: Vec<Member>,
     /// Removed members, oldest first; at most [`MAX_FORMER_MEMBERS`](super::MAX_FORMER_MEMBERS).
-    pub departed: Vec<Member>,
+    pub former_members: Vec<Member>,
     /// The ID for the next admitted node, which is greater than every ID assigned so far.
     pub next_id: u64,
     /// Readiness reports, in ascending order of node ID.
@@ -43,31 +43,31 @@ pub struct Parts {
     /// Suspect real servers, ordered by pool and address. `fault` is always set.
     pub suspects: Vec<HealthChange>,
     /// Progress of the real servers in slow start.
-    pub shares: Vec<SlowStartStep>,
+    pub slow_starts: Vec<SlowStartStep>,
     /// Dynamic weights.
-    pub ratings: Vec<DynamicWeight>,
+    pub dynamic_weights: Vec<DynamicWeight>,
     /// Discovery results, ordered by pool.
     pub discovered: Vec<Discovered>,
     /// Addresses of removed nodes that are still listed in a pool.
-    pub left: Vec<IpAddr>,
+    pub removed_addresses: Vec<IpAddr>,
     pub drains: Vec<(Place, Drain)>,
     pub overrides: Vec<(Place, Override)>,
     /// Names of the pools with hysteresis that are below their quorum.
-    pub short: Vec<String>,
+    pub pools_below_quorum: Vec<String>,
     /// Join tokens and the members' keys.
-    pub doors: JoinTokens,
+    pub join_tokens: JoinTokens,
     /// The CAs that sign certificates.
     pub authorities: Authorities,
     pub lease_keys: LeaseKeys,
     /// Operator certificates.
     pub operators: Operators,
     /// The audit log.
-    pub acts: AuditLog,
+    pub audit_log: AuditLog,
     /// The idempotency cache.
-    pub answered: IdempotencyCache,
+    pub idempotency_cache: IdempotencyCache,
     pub events: Events,
-    /// Set while the current revision awaits confirmation. This is unrelated to VIP groups on trial.
-    pub trial: Option<PendingChange>,
+    /// Set while the current revision awaits confirmation.
+    pub pending_change: Option<PendingChange>,
     /// Route reports and director drains for routed VIP groups.
     pub routes: Routes,
     pub fleet_id: Option<FleetId>,

@@ -325,7 +325,7 @@ fn node_is_removed_with_its_readiness_unless_it_is_the_last_voter() {
         items: None,
     }));
     assert!(fleet.state.readiness(NodeId(1)).is_none(), "a removed node has nothing to say");
-    let departed = fleet.state.departed().map(|member| member.id).collect::<Vec<_>>();
+    let departed = fleet.state.former_members().map(|member| member.id).collect::<Vec<_>>();
     assert_eq!(departed, [NodeId(1)], "it must be reached until it is told");
 }
 
@@ -531,7 +531,7 @@ fn snapshot_restore_fails_on_invalid_members_but_not_on_reports_of_unknown_objec
         ("an id that was not given",    |p| p.next_id = 2),
         ("id 0",                        |p| p.members[0].id = NodeId(0)),
         ("a name twice",                |p| p.members[1].name = "a".into()),
-        ("a departed member",           |p| p.departed.push(p.members[0].clone())),
+        ("a departed member",           |p| p.former_members.push(p.members[0].clone())),
     ];
     for (case, corrupt) in cases {
         let mut parts = good.clone();

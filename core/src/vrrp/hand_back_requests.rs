@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use super::virtual_router::share_adverts;
 use crate::model::{Coexist, Vip};
-use crate::released_text::RevisionIntent;
 use crate::state::State;
+use crate::stored_text::RevisionIntent;
 use crate::vip_engine::reconfiguration::yields_to_foreign_router;
 
 /// The message of `lvsctl vip yield`, up to the group's name.

@@ -35,16 +35,3 @@ fn director_rows(node: &NodeStatus) -> Vec<[String; 5]> {
     );
     rows
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tracked_items_of_an_older_agent_are_unknown() {
-        for (started_unix_ms, expected) in [(0, "unknown"), (1, "-")] {
-            let node = NodeStatus { reachable: true, started_unix_ms, ..NodeStatus::default() };
-            assert_eq!(director_rows(&node)[0][4], expected);
-        }
-    }
-}

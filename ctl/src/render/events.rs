@@ -1,6 +1,5 @@
 //! Output of `lvsctl events`.
 
-use lvsmesh_core::events::Kind;
 use lvsmesh_proto::v1::Event;
 
 use super::time;

@@ -4,8 +4,8 @@ mod warning_list;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::model::SetName;
-use lvsmesh_core::service_health::Level;
 use lvsmesh_proto::v1::{
     DrainStatus, NodeStatus, OverrideStatus, RealServerStatus, ServiceStatus, SorryStatus,
     StatusResponse, VipStatus,
@@ -34,7 +34,7 @@ pub(crate) fn render_status(status: &StatusResponse, wide: bool) -> String {
         if wide { drain_table(&status.drains) } else { String::new() },
         override_table(&status.overrides),
         node_tables(&status.nodes, wide) + &stall_notes(&status.nodes, wide),
-        if wide { warning_list(status, "ALL WARNINGS") } else { String::new() },
+        if wide { warning_list(status) } else { String::new() },
     ];
     let blocks: Vec<String> = blocks.into_iter().filter(|block| !block.is_empty()).collect();
     blocks.join("\n")

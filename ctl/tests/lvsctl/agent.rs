@@ -172,7 +172,8 @@ impl Control for MockAgent {
         request: Request<v1::WatchTrafficRequest>,
     ) -> Result<Response<Self::WatchTrafficStream>, Status> {
         let sample = |unix_ms| {
-            let status = StatusResponse { fleet: "blue".into(), ..Default::default() };
+            let summary = Some(v1::Summary { state: "empty".into(), ..Default::default() });
+            let status = StatusResponse { fleet: "blue".into(), summary, ..Default::default() };
             Ok(v1::WatchTrafficResponse { unix_ms, status: Some(status), ..Default::default() })
         };
         let stream: Self::WatchTrafficStream =
@@ -418,10 +419,6 @@ impl Control for MockAgent {
         &self,
         request: Request<v1::ExamineRequest>,
     ) -> Result<Response<v1::ExamineResponse>, Status> {
-        // `lvs-2` is too old to implement this RPC.
-        if request.get_ref().node == "lvs-2" {
-            return Err(Status::unimplemented("unknown gRPC method /lvsmesh.v1.Control/Examine"));
-        }
         let node = request.get_ref().node.clone();
         let findings = self.placeholder_list();
         self.respond(request, v1::ExamineResponse { node, findings, ..Default::default() }).await

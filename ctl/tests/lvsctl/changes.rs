@@ -180,47 +180,10 @@ async fn removal_after_a_drain_waits_while_it_would_confirm_a_newer_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn key_unsupported_by_agent_is_rejected_before_sending() {
-    let (agent, recorded) = start_agent(Behaviour::Healthy).await;
-    let hooks = "{name: blue, notifications: {webhooks: [{url_file: /etc/chat}]}}";
-    let (_directory, path) = write_temp_file(&DOCUMENT.replace("{name: blue}", hooks));
-    for command in ["apply", "plan"] {
-        let output = run_lvsctl(&["--insecure", "--endpoint", &agent, command, "-f", &path]).await;
-        assert_eq!(output.code, 1, "{}", output.stdout);
-        assert!(
-            output.stderr.contains("fleet.notifications.webhooks[0].url_file"),
-            "{}",
-            output.stderr
-        );
-    }
-    assert_eq!(recorded.lock().unwrap().last_apply, None);
-    let output = run_lvsctl(&["--insecure", "--endpoint", &agent, "upgrade", "status"]).await;
-    assert!(
-        output.code == 1 && output.stderr.contains("still runs version 9.9.9"),
-        "{}",
-        output.stderr
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn agent_that_cannot_try_a_change_causes_only_a_warning() {
+async fn plan_shows_the_results_of_trying_the_change() {
     let fleet = crate::fleet::Fleet::start().await;
     let (_directory, path) = write_temp_file(DOCUMENT);
     let untried = || v1::PlanResponse { revision: 4, covers_all_keys: true, ..Default::default() };
-    fleet.agent.script.respond(untried());
-    let applied = fleet.run(&format!("apply -f {path} --refuse-outage")).await;
-    assert!(
-        applied.code == 0 && applied.stderr.contains("nothing was tried"),
-        "{}",
-        applied.stderr
-    );
-    let planned = fleet.run(&format!("plan -f {path} --try")).await;
-    assert!(
-        planned.code == 3 && planned.stderr.contains("nothing was tried"),
-        "{}",
-        planned.stderr
-    );
-
     let report = v1::TryReport { results: vec!["1 failed".into()], warnings: Vec::new() };
     fleet.agent.script.respond(untried());
     fleet.agent.script.respond(v1::PlanResponse {

@@ -20,7 +20,7 @@ vips:
 ";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failover_checks_the_group_before_an_older_agent_can_ignore_it() {
+async fn failover_checks_the_group_first() {
     let (fleet, mut routed) = (Fleet::start().await, pair_status());
     routed.vips[0].routed = Some(v1::RoutedStatus::default());
     for (group, status, code, calls) in

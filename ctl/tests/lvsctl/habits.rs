@@ -206,18 +206,7 @@ async fn simulate_without_a_file_asks_the_agent() {
         fleet.succeed("simulate --kill lvs-1").await,
         "holder  none\nvoters  0 of 2 alive\noutage  no other director can hold the VIPs\n"
     );
-    // An older agent ignores the request's new field.
-    let ignored = fleet.run("simulate --kill lvs-1").await;
-    assert!(ignored.code == 1 && ignored.stderr.contains("too old"), "{}", ignored.stderr);
     assert_eq!(fleet.run("simulate --node lvs-1=192.0.2.1").await.code, 2);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn undrain_finds_the_director_if_an_older_agent_does_not_name_it() {
-    let fleet = Fleet::start().await;
-    fleet.agent.script.respond(v1::DrainResponse::default());
-    fleet.agent.script.respond(director_response(true));
-    assert!(fleet.succeed("undrain lvs-1").await.starts_with("director lvs-1 is back in service"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

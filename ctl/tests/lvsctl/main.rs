@@ -254,7 +254,7 @@ async fn degraded_status_is_printed_and_exits_with_3() {
 
 /// In the mock fleet, `lvs-2` does not implement `Examine`, and `rs-1` is unreachable.
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_reports_outdated_and_unreachable_nodes_as_findings() {
+async fn doctor_reports_an_unreachable_node_as_a_finding() {
     let (agent, _) = start_agent(Behaviour::NodeUnreachable).await;
     let doctor = async |more: &[&str]| {
         run_lvsctl(&[&["--insecure", "--endpoint", &agent, "doctor"], more].concat()).await
@@ -262,10 +262,9 @@ async fn doctor_reports_outdated_and_unreachable_nodes_as_findings() {
     let all = doctor(&["--all"]).await;
     assert_eq!((all.code, all.stderr.as_str()), (3, ""));
     let lines: Vec<&str> = all.stdout.lines().collect();
-    let [unreachable, outdated, count] = lines.as_slice() else { panic!("{}", all.stdout) };
+    let [unreachable, count] = lines.as_slice() else { panic!("{}", all.stdout) };
     assert!(unreachable.starts_with("fault: rs-1: its agent is unreachable"), "{unreachable}");
-    assert!(outdated.starts_with("warning: lvs-2: its version"), "{outdated}");
-    assert_eq!(*count, "3 nodes: 1 fault, 1 warning");
+    assert_eq!(*count, "3 nodes: 1 fault");
     let healthy = doctor(&["lvs-1"]).await;
     assert_eq!((healthy.code, healthy.stdout.as_str()), (0, "lvs-1: healthy\n"));
     assert_eq!(doctor(&["lvs-9"]).await.code, 4);

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use lvsmesh_core::command::{Apply, Candidate, Command};
-use lvsmesh_core::kernel_planner::plan_node;
+use lvsmesh_core::kernel_diff::Table;
+use lvsmesh_core::kernel_target::plan_node;
 use lvsmesh_core::model::{Document, Listen, NewServers, NodeId, PoolSource, Role, SetName};
-use lvsmesh_core::plan::Table;
 use lvsmesh_core::state::State;
 
 use super::Exported;

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use lvsmesh_core::kernel_diff::{Destination, Method, ServiceKey, ServiceSpec, Table};
 use lvsmesh_core::model::{
     Encapsulation, Engine, Fleet, Forwarding, Listen, Persistence, Pool, RealServer, Scheduler,
     SchedulerFlag, Service, TunnelChecksum,
 };
-use lvsmesh_core::plan::{Destination, Method, ServiceKey, ServiceSpec, Table};
 use lvsmesh_proto::v1;
 
 use super::intermediate_model::{Draft, Entry};

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use lvsmesh_core::kernel_diff::{Destination, Method, ServiceKey, ServiceSpec};
 use lvsmesh_core::model::{Encapsulation, Protocol, TunnelChecksum};
-use lvsmesh_core::plan::{Destination, Method, ServiceKey, ServiceSpec};
 use lvsmesh_proto::v1;
 
 use super::Import;

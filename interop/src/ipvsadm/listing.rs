@@ -9,7 +9,7 @@ pub mod timeouts_and_sync_daemon;
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use lvsmesh_core::plan::ServiceSpec;
+use lvsmesh_core::kernel_diff::ServiceSpec;
 use lvsmesh_proto::v1::{IpvsDestination, IpvsService, IpvsStatistics, ListIpvsResponse};
 
 pub use connections::connections;

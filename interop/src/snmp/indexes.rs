@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use lvsmesh_core::plan::ServiceKey;
+use lvsmesh_core::kernel_diff::ServiceKey;
 
 /// The indexes of all tables.
 #[derive(Debug, Default)]

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lvsmesh_core::kernel_planner::service_keys;
+use lvsmesh_core::kernel_diff::ServiceKey;
+use lvsmesh_core::kernel_target::service_keys;
 use lvsmesh_core::model::{
     Forwarding, OnFailure, Persistence, Pool, PoolSource, Protocol, Scheduler, Service,
 };
-use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_proto::internal::status::RealServerState;
 use lvsmesh_proto::v1;
 

@@ -7,8 +7,8 @@
 use std::io;
 use std::net::IpAddr;
 
+use lvsmesh_core::kernel_diff::{ConntrackRules, Selector, SourceNatRule};
 use lvsmesh_core::model::Protocol;
-use lvsmesh_core::plan::{ConntrackRules, Selector, SourceNatRule};
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;

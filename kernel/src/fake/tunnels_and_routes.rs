@@ -1,8 +1,8 @@
 //! The fake kernel's tunnel endpoints and return routes.
 
-use lvsmesh_core::plan::PathAction;
-use lvsmesh_core::plan::Sysctl;
-use lvsmesh_core::plan::forwarding::{Route, SeenTunnel};
+use lvsmesh_core::kernel_diff::PathAction;
+use lvsmesh_core::kernel_diff::Sysctl;
+use lvsmesh_core::kernel_diff::forwarding::{Route, SeenTunnel};
 
 use super::{FakeState, Refusal};
 use crate::error::Errno;

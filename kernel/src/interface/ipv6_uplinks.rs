@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use lvsmesh_core::plan::Ipv6Uplinks;
+use lvsmesh_core::kernel_diff::Ipv6Uplinks;
 use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage};
 use netlink_packet_route::route::{

@@ -6,8 +6,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use lvsmesh_core::kernel_diff::{Counters, Destination, Method, ServiceKey, ServiceSpec};
 use lvsmesh_core::model::{Encapsulation, Protocol, TunnelChecksum};
-use lvsmesh_core::plan::{Counters, Destination, Method, ServiceKey, ServiceSpec};
 
 use super::{Info, Statistics};
 

@@ -1,7 +1,7 @@
 //! Global IPVS operations: connection timeouts, connection sync daemons and zeroing counters.
 
-use lvsmesh_core::plan::ipvs_settings::Timeouts;
-use lvsmesh_core::plan::{ServiceKey, SyncDaemon, SyncRole};
+use lvsmesh_core::kernel_diff::ipvs_settings::Timeouts;
+use lvsmesh_core::kernel_diff::{ServiceKey, SyncDaemon, SyncRole};
 
 use super::codec::{self, Attributes, config as layout};
 use super::socket::Failure;

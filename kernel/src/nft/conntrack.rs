@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use lvsmesh_core::plan::{
+use lvsmesh_core::kernel_diff::{
     CONNTRACK_TABLE, ConntrackAction, ConntrackRules, ObservedConntrack, Selector, SourceNatRule,
 };
 use serde_json::Value;

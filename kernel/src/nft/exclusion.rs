@@ -2,7 +2,7 @@
 //!
 //! Its chain runs before destination NAT and IPVS, so it also covers the published ports of containers.
 
-use lvsmesh_core::kernel_planner::BlockedVips;
+use lvsmesh_core::kernel_target::BlockedVips;
 
 use super::{apply_script, run_nft};
 use crate::error::KernelError;

@@ -4,8 +4,8 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use lvsmesh_core::data_path::Reply;
-use lvsmesh_core::health_probes::ForwardingPath;
+use lvsmesh_core::health::data_path::Reply;
+use lvsmesh_core::health::probes::ForwardingPath;
 use lvsmesh_core::model::Forwarding;
 use tokio::time::timeout;
 

@@ -1,7 +1,7 @@
 //! Conversions for a director's health check results and fitness.
 
-use lvsmesh_core::director_ranking::{Fitness, Programs, Score};
-use lvsmesh_core::health_probes::{Differing, HealthView};
+use lvsmesh_core::failover::director_ranking::{Fitness, Programs, Score};
+use lvsmesh_core::health::probes::{Differing, HealthView};
 
 use crate::internal::v1 as internal;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use lvsmesh_core::kernel_diff::{Destination, Method, ServiceKey, ServiceSpec, VirtualService};
 use lvsmesh_core::model::{Encapsulation, Protocol, TunnelChecksum};
-use lvsmesh_core::plan::{Destination, Method, ServiceKey, ServiceSpec, VirtualService};
 
 use crate::v1;
 

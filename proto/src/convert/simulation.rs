@@ -1,8 +1,8 @@
 //! Converts the result of a failure simulation to its form in the public API.
 
-use lvsmesh_core::change_preview::SimulatedSet;
-use lvsmesh_core::change_preview::Simulation;
-use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
+use lvsmesh_core::change::preview::SimulatedSet;
+use lvsmesh_core::change::preview::Simulation;
+use lvsmesh_core::kernel_target::{RealServerView, ServiceView};
 
 use crate::v1;
 

@@ -3,8 +3,8 @@
 //! Accessors return `None` for an empty field, and for a value that only a newer version knows.
 
 use lvsmesh_core::events::Kind;
+use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::routed_vips::Bfd;
-use lvsmesh_core::service_health::Level;
 
 use crate::v1;
 

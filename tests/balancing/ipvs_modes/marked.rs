@@ -1,7 +1,7 @@
 //! Firewall marks: one IPVS service handles all ports that the director marks.
 
+use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_core::model::Scheduler;
-use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_tests::Lab;
 
 use super::site::{ForwardingVariant, Site};

@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::kernel_planner::plan_node;
+use lvsmesh_core::kernel_diff::{
+    HostAction, NodePlan, Observed, Owned, ServiceKey, ServiceSpec, Sysctl, TableAction, diff,
+    director_fault, real_server_fault, teardown,
+};
+use lvsmesh_core::kernel_target::plan_node;
 use lvsmesh_core::model::{
     Attach, Document, Encapsulation, Fleet, Forwarding, Listen, Marking, NodeId, Pool, PortRange,
     Protocol, RealServer, Role, Scheduler, Service, Vip, Vrrp, VrrpVersion,
 };
 use lvsmesh_core::packet::{arp, ndp};
-use lvsmesh_core::plan::{
-    HostAction, NodePlan, Observed, Owned, ServiceKey, ServiceSpec, Sysctl, TableAction, diff,
-    director_fault, real_server_fault, teardown,
-};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::raw::NeighbourRequestSocket;
 use lvsmesh_kernel::vip_probe::{ProbeChannels, Stream};
@@ -303,7 +303,7 @@ impl Site {
         }
         // Directors forward only to real servers that have confirmed readiness.
         self.reconcile(1, 1);
-        let services = lvsmesh_core::kernel_planner::explain(&self.state);
+        let services = lvsmesh_core::kernel_target::explain(&self.state);
         assert!(services.iter().all(|service| service.ready() == 2), "{services:#?}");
     }
 
@@ -482,7 +482,7 @@ impl Site {
             let real_server = if self.variant.real_ipv6 { v6(last_octet) } else { v4(last_octet) };
             let name = with_kernel(self.node(1), async |_| {
                 let passages = ProbeChannels::default();
-                let path = lvsmesh_core::health_probes::ForwardingPath { vip, forwarding };
+                let path = lvsmesh_core::health::probes::ForwardingPath { vip, forwarding };
                 let passage = passages.open(path, real_server).await.expect("it is a way");
                 let passage = passage.expect("the director is no real server");
                 let to = SocketAddr::new(vip, SERVICE_PORT);
@@ -591,7 +591,7 @@ fn node_id(number: usize) -> NodeId {
 }
 
 /// Returns the observed addresses, except those on `eth0`, where the test itself claims the VIPs.
-fn unclaimed_addresses(observed: &Observed) -> BTreeSet<lvsmesh_core::plan::Address> {
+fn unclaimed_addresses(observed: &Observed) -> BTreeSet<lvsmesh_core::kernel_diff::Address> {
     observed.addresses.iter().filter(|address| address.interface != "eth0").cloned().collect()
 }
 

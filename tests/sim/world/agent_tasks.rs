@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use lvsmesh_agent::raft::node::{NodeEffect, NodeInput};
 use lvsmesh_core::command::{Command, HealthChange};
-use lvsmesh_core::kernel_planner;
-use lvsmesh_core::membership::UnavailableMembers;
+use lvsmesh_core::fleet::membership::UnavailableMembers;
+use lvsmesh_core::kernel_target;
 use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::{Journal, State};
 use lvsmesh_proto::convert;
@@ -221,7 +221,7 @@ impl World {
         if is_down(&view) != down && applies_locally && (overdue || pending || !can_commit) {
             tasks.journal.push(&state, &mut view, 0, health_command(down));
         }
-        let table = kernel_planner::plan_node(&view, id, true).table;
+        let table = kernel_target::plan_node(&view, id, true).table;
         tasks.forwards_to_real_server =
             table.values().any(|service| service.destinations.contains_key(&CHECKED_REAL_SERVER));
 

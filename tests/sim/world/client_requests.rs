@@ -47,7 +47,7 @@ impl World {
             if let Some(due) = due.filter(|_| is_settled_leader) {
                 let revision = agent.state.revision();
                 let fate = due.into_update(format!("node/node-{}", node + 1), 0);
-                self.propose(node, &Command::Trial { revision, fate });
+                self.propose(node, &Command::Confirmation { revision, update: fate });
             }
         }
         self.schedule(self.now + ROLLBACK_POLL_INTERVAL, Event::StepAutoRollback);

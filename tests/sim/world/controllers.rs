@@ -7,16 +7,16 @@ use lvsmesh_agent::controllers::election_priority::{priority, unleased_holder_pr
 use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::raft::node::NodeInput;
 use lvsmesh_core::command::Command;
-use lvsmesh_core::director_ranking::Fitness;
-use lvsmesh_core::failback::{self, Observation, Verdict};
+use lvsmesh_core::failover::director_ranking::Fitness;
+use lvsmesh_core::failover::failback::{self, Observation, Verdict};
 use lvsmesh_core::failover::{Controllers, PeerSenders, SenderId};
 use lvsmesh_core::failover::{
     DISK_TEST_INTERVAL, Decision, FleetView, Handover, Hold, Local, NodeView, Posture, Progress,
     Reports, Route, Step,
 };
+use lvsmesh_core::fleet::peer_paths::PeerPaths;
 use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::{Failback, NodeId, SetName};
-use lvsmesh_core::peer_paths::PeerPaths;
 use lvsmesh_core::time::nanos;
 use lvsmesh_core::vip_engine::{Group, GroupId, GroupState, Input as EngineInput};
 use raft::Storage as _;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use lvsmesh_core::director_ranking::{Fitness, Programs};
+use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
 use lvsmesh_core::failover::{
     Inquiries, Inquiry, ItemInquiries, ItemRecord, Neighbours, PROBE_INTERVAL, Traffic, Uplink,
 };

@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use lvsmesh_core::command::Command;
-use lvsmesh_core::director_ranking::Programs;
 use lvsmesh_core::events::Fact;
+use lvsmesh_core::failover::director_ranking::Programs;
 use lvsmesh_core::failover::{ClaimProgress, ClaimReport, MoveStep};
+use lvsmesh_core::health::service_health::{Facts, Level, OwnClaims};
 use lvsmesh_core::model::{Attach, NodeId, SetName};
-use lvsmesh_core::service_health::{Facts, Level, OwnClaims};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vip_engine::{Group, GroupId};
 
@@ -125,7 +125,7 @@ impl World {
         let mut state =
             fleet::state_with_groups(State::clone(&applied), self.segments.vips.clone());
         let holds = Fact::Holds { node: self.machines[holder].id, why: String::new() };
-        state.apply(state.applied() + 1, Command::Seen(vec![holds]));
+        state.apply(state.applied() + 1, Command::Observed(vec![holds]));
         if !self.is_published_as_healthy(&state, holder, is_naive) {
             return Err(Violation::new("the group is not healthy at the start"));
         }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use lvsmesh_core::change_preview::{Impact, LiveDirectors, ProjectedState, client_effects};
+use lvsmesh_core::change::preview::{Impact, LiveDirectors, ProjectedState, client_effects};
 use lvsmesh_core::command::{Apply, Command};
-use lvsmesh_core::kernel_planner::preferred_directors_in;
+use lvsmesh_core::kernel_target::preferred_directors_in;
 use lvsmesh_core::lease::Profile;
 use lvsmesh_core::model::{Document, Failback, SetName};
 use lvsmesh_core::state::State;

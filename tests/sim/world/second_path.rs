@@ -11,11 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
-use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_paths::{
+use lvsmesh_core::fleet::peer_paths::{
     Call, Config, KnownSpare, Networks, Offer, Offering, PROBE_INTERVAL, Path, PeerPaths, Probe,
     VerifiedSpare, copy_header, open_copy,
 };
+use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::nanos;
 
 use super::{Event, MS, NODE_COUNT, Time, Violation, World, node_index};

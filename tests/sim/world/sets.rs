@@ -9,11 +9,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use lvsmesh_core::director_ranking::Programs;
-use lvsmesh_core::failback::{Machine, Observation, Verdict};
+use lvsmesh_core::failover::director_ranking::Programs;
+use lvsmesh_core::failover::failback::{Machine, Observation, Verdict};
 use lvsmesh_core::failover::{FleetView, NodeView};
 use lvsmesh_core::failover::{SetConfig, SetReport};
-use lvsmesh_core::kernel_planner::preferred_directors_in;
+use lvsmesh_core::kernel_target::preferred_directors_in;
 use lvsmesh_core::model::{Failback, NodeId, SetName, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vip_engine::{Group, GroupEffect, GroupId, Heartbeat, Input, MoveError, Tenure};

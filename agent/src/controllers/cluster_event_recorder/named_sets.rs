@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use futures_util::future::join_all;
-use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::events::{Fact, Leadership, NodeMonitor};
+use lvsmesh_core::failover::director_ranking::Fitness;
 use lvsmesh_core::failover::{FleetView, Hold};
 use lvsmesh_core::model::{Member, NodeId, SetName};
 use lvsmesh_core::state::State;
@@ -111,7 +111,7 @@ mod tests {
         let (mut fleet, set) =
             (TestFleet::with_document(document_with_named_set()), SetName::new("db"));
         let held = Fact::HoldsSet { set: set.clone(), node: LVS_2, why: String::new() };
-        fleet.apply_command(Command::Seen(vec![held]));
+        fleet.apply_command(Command::Observed(vec![held]));
         let holder_among = |ids: &[NodeId]| {
             let nodes = ids
                 .iter()

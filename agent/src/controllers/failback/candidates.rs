@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use lvsmesh_core::failback::Observation;
 use lvsmesh_core::failover::FleetView;
-use lvsmesh_core::kernel_planner::preferred_directors_in;
+use lvsmesh_core::failover::failback::Observation;
+use lvsmesh_core::kernel_target::preferred_directors_in;
 use lvsmesh_core::model::{Failback, Member, NodeId, SetName};
 use lvsmesh_core::state::State;
 

@@ -9,12 +9,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::failback::{
+use lvsmesh_core::failover::failback::{
     Sample, check_sync_counters, check_sync_ratio, digest, lacks_sync_counters,
 };
-use lvsmesh_core::kernel_planner::service_keys;
+use lvsmesh_core::kernel_diff::SyncRole;
+use lvsmesh_core::kernel_target::service_keys;
 use lvsmesh_core::model::{Document, Member, SetName};
-use lvsmesh_core::plan::SyncRole;
 use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::{Connection, Connections, Ipvs};
 use lvsmesh_proto::internal::v1::{CompareRequest, CompareResponse};

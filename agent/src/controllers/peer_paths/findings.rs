@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use lvsmesh_core::doctor::{Check, Finding};
+use lvsmesh_core::fleet::peer_paths::PathFault;
 use lvsmesh_core::model::Member;
-use lvsmesh_core::peer_paths::PathFault;
 
 pub(super) fn describe(peer: &Member, fault: PathFault, spare: IpAddr) -> Finding {
     let (name, registered) = (&peer.name, peer.grpc.ip());

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::fleet::peer_paths::{Networks, Offering};
 use lvsmesh_core::model::{Document, NodeId};
-use lvsmesh_core::peer_paths::{Networks, Offering};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::machine_addresses;
 use nix::net::if_::if_nametoindex;

@@ -1,6 +1,6 @@
 //! Tests what Consul's duplicates, maintenance mode and ACL filter do to a pool.
 
-use lvsmesh_core::kernel_planner::{RealServerView, explain};
+use lvsmesh_core::kernel_target::{RealServerView, explain};
 use lvsmesh_core::model::{ConsulSource, Scheduler};
 use lvsmesh_core::model::{Listen, Protocol};
 use serde_json::{Value, json};

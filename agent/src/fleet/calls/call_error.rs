@@ -7,7 +7,7 @@ mod details;
 mod status;
 
 use lvsmesh_core::command::{Outcome, Rejection};
-use lvsmesh_core::peer_identity::Mismatch;
+use lvsmesh_core::fleet::peer_identity::Mismatch;
 use lvsmesh_core::pki::join_tokens::TokenRefusal;
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::version::LEVEL;
@@ -350,7 +350,7 @@ impl CallError {
             | Self::Rejected(
                 Rejection::UnknownNode { .. }
                 | Rejection::UnknownOperator { .. }
-                | Rejection::NotOnTrial { .. },
+                | Rejection::NotPending { .. },
             ) => Code::NotFound,
             Self::Unfit { .. }
             | Self::Needed { .. }
@@ -416,7 +416,7 @@ impl CallError {
             Self::UnknownService { .. } => {
                 Some("`lvsctl ipvs list` shows the services of a node".to_owned())
             }
-            Self::NoTrial | Self::Rejected(Rejection::NotOnTrial { .. }) => Some(
+            Self::NoTrial | Self::Rejected(Rejection::NotPending { .. }) => Some(
                 "`lvsctl events` shows whether it was confirmed or rolled back".to_owned(),
             ),
             Self::UnknownRevision { .. } => {

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
+use lvsmesh_core::fleet::peer_identity::{Claim, FleetView, Identified, Mismatch};
 use lvsmesh_core::model::{Member, NodeId};
-use lvsmesh_core::peer_identity::{Claim, FleetView, Identified, Mismatch};
 use tonic::Request;
 
 use super::call_error::CallError;

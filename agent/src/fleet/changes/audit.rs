@@ -37,7 +37,7 @@ impl FleetHandle {
     ) -> Result<Outcome, CallError> {
         let act =
             AuditRecord { request: request_id.to_owned(), ..audit_entry(context, description) };
-        let command = Command::Asked { act, command: Some(Box::new(command)) };
+        let command = Command::Audited { record: act, command: Some(Box::new(command)) };
         self.leader.propose(command).await
     }
 
@@ -51,7 +51,7 @@ impl FleetHandle {
         context: &CallContext,
         description: String,
     ) -> Result<(), CallError> {
-        let command = Command::Asked { act: audit_entry(context, description), command: None };
+        let command = Command::Audited { record: audit_entry(context, description), command: None };
         self.leader.propose(command).await.map(drop)
     }
 }

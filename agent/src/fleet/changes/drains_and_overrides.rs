@@ -165,8 +165,8 @@ impl FleetHandle {
         if !is_local_only && !self.serving.has_uncommitted_changes() {
             return self.propose_audited(context, description, command).await.map(|_| None);
         }
-        let command = Command::Asked {
-            act: audit_entry(context, description),
+        let command = Command::Audited {
+            record: audit_entry(context, description),
             command: Some(Box::new(command)),
         };
         let base_index = self.applied_state().applied();

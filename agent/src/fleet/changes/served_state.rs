@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Command, HealthChange, Merge};
 use lvsmesh_core::events::Event;
-use lvsmesh_core::kernel_planner::discovery_pause;
+use lvsmesh_core::kernel_target::discovery_pause;
 use lvsmesh_core::state::{Journal, Pending, State};
 use lvsmesh_kernel::clock::unix_ms;
 use tokio::sync::watch;
@@ -383,7 +383,7 @@ pub(crate) fn uncommitted_changes_warning(commands: &[Command]) -> String {
                     if fault.is_some() { "suspect" } else { "no longer suspect" }
                 )
             }));
-        } else if let Command::Asked { act, .. } = command {
+        } else if let Command::Audited { record: act, .. } = command {
             changes.push(act.what.clone());
         } else if let Command::Discovered(result) = command {
             changes.push(format!("pool {} has a new discovery result", result.pool));

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use lvsmesh_core::doctor::OwnInterface;
 use lvsmesh_core::doctor::{Finding, Severity};
-use lvsmesh_core::peer_paths::Offer;
+use lvsmesh_core::fleet::peer_paths::Offer;
 use lvsmesh_proto::internal::v1::Links;
 
 use super::local_service_health::CheckProgress;
@@ -42,7 +42,7 @@ pub(crate) struct PathStatus {
     pub(crate) offer: Option<Offer>,
     /// At most one for each peer.
     pub(crate) findings: Vec<Finding>,
-    /// See [`Fitness::reaches_voters`](lvsmesh_core::director_ranking::Fitness::reaches_voters).
+    /// See [`Fitness::reaches_voters`](lvsmesh_core::failover::director_ranking::Fitness::reaches_voters).
     pub(crate) reaches_voters: Option<bool>,
     /// The number of peers whose spare is verified.
     pub(crate) spare_count: usize,

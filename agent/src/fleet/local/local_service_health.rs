@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Instant;
 
-use lvsmesh_core::data_path::Fault;
 use lvsmesh_core::failover::{FleetView, Hold, NodeView};
-use lvsmesh_core::health_probes::RoutedResults;
+use lvsmesh_core::health::data_path::Fault;
+use lvsmesh_core::health::probes::RoutedResults;
+use lvsmesh_core::health::service_health::{Facts, OwnClaims};
+use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_core::model::{NodeId, SetName};
-use lvsmesh_core::plan::ServiceKey;
-use lvsmesh_core::service_health::{Facts, OwnClaims};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::trial_observer::Observation;
+use lvsmesh_core::vrrp::trial_observer::Observation;
 use lvsmesh_proto::internal::v1 as internal;
 use tokio::sync::watch;
 
@@ -273,7 +273,7 @@ mod tests {
     use lvsmesh_core::command::Command;
     use lvsmesh_core::events::Fact;
     use lvsmesh_core::failover::SetReport;
-    use lvsmesh_core::service_health::Reason;
+    use lvsmesh_core::health::service_health::Reason;
 
     use super::*;
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, document_with_named_set};
@@ -282,7 +282,7 @@ mod tests {
     fn group_that_no_director_can_claim_is_down_before_that_is_recorded() {
         let mut fleet = TestFleet::new();
         let holds = Fact::Holds { node: LVS_1, why: String::new() };
-        let _outcome = fleet.apply_command(Command::Seen(vec![holds]));
+        let _outcome = fleet.apply_command(Command::Observed(vec![holds]));
         let senders = ObserverSenders::default();
         let observer =
             Observer { failover_state: senders.failover_state.subscribe(), ..Observer::default() };

@@ -69,7 +69,7 @@ impl FleetHandle {
         let act =
             audit_entry(context, format!("upgrade finalize: cluster version {from} -> {level}"));
         let command = Some(Box::new(Command::Finalize { level }));
-        self.leader.propose(Command::Asked { act, command }).await?;
+        self.leader.propose(Command::Audited { record: act, command }).await?;
         tracing::info!(from, to = level, author = context.author, "cluster version raised");
         Ok(Some(from))
     }

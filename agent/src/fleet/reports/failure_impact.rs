@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use lvsmesh_core::command::Announcement;
 use lvsmesh_core::failover::SetOutage;
 use lvsmesh_core::failover::{FleetView, Loss};
-use lvsmesh_core::kernel_planner::ServiceView;
-use lvsmesh_core::kernel_planner::set_directors;
+use lvsmesh_core::kernel_target::ServiceView;
+use lvsmesh_core::kernel_target::set_directors;
 use lvsmesh_core::model::PoolIndex;
 use lvsmesh_core::model::{Member, NoQuorum, NodeId};
 use lvsmesh_core::routed_vips::{Director, route_without};
@@ -205,7 +205,7 @@ pub(crate) fn critical_real_server_nodes(
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_core::kernel_planner::service_keys;
+    use lvsmesh_core::kernel_target::service_keys;
     use lvsmesh_proto::internal::v1::SelfResponse;
 
     use super::*;

@@ -6,10 +6,10 @@ mod parts;
 #[cfg(test)]
 mod tests;
 
-use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::failover::SenderId;
+use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
 use lvsmesh_core::failover::{Hold, NodeView};
-use lvsmesh_core::health_probes::HealthView;
+use lvsmesh_core::health::probes::HealthView;
 use lvsmesh_core::lease::wire::fleet_hash;
 use lvsmesh_core::model::{Document, NodeId};
 use lvsmesh_proto::internal::v1::{FitnessReport, Links, Opinion, Senders};

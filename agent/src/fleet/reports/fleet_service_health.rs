@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use lvsmesh_core::data_path::Fault;
-use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::failover::FleetView;
-use lvsmesh_core::membership;
+use lvsmesh_core::failover::director_ranking::Fitness;
+use lvsmesh_core::fleet::membership;
+use lvsmesh_core::health::data_path::Fault;
+use lvsmesh_core::health::service_health::{Announced, Facts, Holder, Holding, silent_groups};
 use lvsmesh_core::model::{NodeId, Vip};
-use lvsmesh_core::service_health::{Announced, Facts, Holder, Holding, silent_groups};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::{PathFault, SelfResponse};
 

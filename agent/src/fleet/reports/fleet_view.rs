@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::director_ranking::Fitness;
+use lvsmesh_core::failover::director_ranking::Fitness;
 use lvsmesh_core::failover::{FleetView, Hold, NodeView};
 use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::State;

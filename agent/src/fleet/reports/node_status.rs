@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Discovered};
-use lvsmesh_core::health_probes::HealthView;
-use lvsmesh_core::kernel_planner::ListenAddress;
+use lvsmesh_core::fleet::peer_identity::Mismatch;
+use lvsmesh_core::health::probes::HealthView;
+use lvsmesh_core::kernel_diff::ServiceKey;
+use lvsmesh_core::kernel_target::ListenAddress;
 use lvsmesh_core::model::{Member, NodeId, Role, SetName};
-use lvsmesh_core::peer_identity::Mismatch;
-use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_proto::convert::{Entry, decode_entry};
 use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::internal::v1::{SelfRequest, SelfResponse};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::events::Fact;
+use lvsmesh_core::health::service_health::Reason;
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::service_health::Reason;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::TrialObservation;
 use lvsmesh_proto::v1;

@@ -169,7 +169,7 @@ mod tests {
 
         handovers.insert(db.clone(), LVS_2, "drained".into(), false);
         let moved = Fact::HoldsSet { set: db.clone(), node: LVS_2, why: String::new() };
-        fleet.apply_command(Command::Seen(vec![moved]));
+        fleet.apply_command(Command::Observed(vec![moved]));
         handovers.forget_finished(&fleet.state, now);
         assert_eq!(handovers.reason(&db, LVS_2), None, "the move is recorded");
     }

@@ -114,7 +114,7 @@ pub(crate) fn unknown_set_warnings(track: &Track, document: &Document) -> Vec<St
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_core::director_ranking::Programs;
+    use lvsmesh_core::failover::director_ranking::Programs;
 
     use super::*;
     use crate::config::Config;

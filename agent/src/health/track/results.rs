@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::director_ranking::{Programs, Score};
+use lvsmesh_core::failover::director_ranking::{Programs, Score};
 use lvsmesh_core::model::SetName;
 
 use crate::config::Track;

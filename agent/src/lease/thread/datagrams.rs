@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
+use lvsmesh_core::fleet::peer_paths::{Path, Probe, VerifiedSpare, copy_header};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_paths::{Path, Probe, VerifiedSpare, copy_header};
 use lvsmesh_kernel::bind_with_priority;
 use socket2::SockRef;
 

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
+use lvsmesh_core::fleet::peer_paths::open_copy;
 use lvsmesh_core::lease::wire::{Header, RelinquishSender};
 use lvsmesh_core::lease::{self, Message};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::peer_paths::open_copy;
 use lvsmesh_core::vip_engine::{AddressClaim, Group, GroupId, GroupState, Input, Packet};
 
 use super::state::LeaseThread;

@@ -5,7 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 
-use lvsmesh_core::plan::{Found, ServiceKey};
+use lvsmesh_core::kernel_diff::{Found, ServiceKey};
 use serde::{Deserialize, Serialize};
 
 use super::{OwnedError, Service, read_if_exists, replace_file};

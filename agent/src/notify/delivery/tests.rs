@@ -75,7 +75,7 @@ async fn each_webhook_gets_all_events_even_if_another_fails() {
     };
     let mut fleet = TestFleet::new();
     // Events from before a webhook was configured are not delivered to it.
-    fleet.apply_command(Command::Seen(vec![Fact::Silent(LVS_2)]));
+    fleet.apply_command(Command::Observed(vec![Fact::Silent(LVS_2)]));
     let mut document = reference_document();
     document.fleet.notifications.webhooks = vec![hook("open", true), hook("shut", false)];
     fleet.apply_document(document);
@@ -92,13 +92,13 @@ async fn each_webhook_gets_all_events_even_if_another_fails() {
     ));
 
     for fact in [Fact::Answers(LVS_2), Fact::Silent(WEB_1)] {
-        log.propose(Command::Seen(vec![fact])).await.unwrap();
+        log.propose(Command::Observed(vec![fact])).await.unwrap();
     }
     let delivered = |state: &State, path: &str| {
         state
             .events()
             .reported_state()
-            .told
+            .delivery_progress
             .get(&format!("{url}/{path}"))
             .map(|delivered| delivered.done)
     };
@@ -156,11 +156,11 @@ async fn rejected_message_does_not_block_later_messages() {
         Observer::default(),
     ));
     let emit_and_wait = async |fact| {
-        log.propose(Command::Seen(vec![fact])).await.unwrap();
+        log.propose(Command::Observed(vec![fact])).await.unwrap();
         let mut state_rx = state_rx.clone();
         let delivered = state_rx.wait_for(|applied| {
             let known = applied.state.events().reported_state();
-            known.told.values().all(|delivered| delivered.done == known.last)
+            known.delivery_progress.values().all(|delivered| delivered.done == known.last)
         });
         timeout(Duration::from_secs(60), delivered).await.expect("told in time").unwrap();
     };
@@ -195,10 +195,10 @@ async fn url_file_is_reread_for_each_post_and_url_is_omitted_from_errors() {
         tls: TlsFiles::default(),
     };
     let mut fleet = TestFleet::new();
-    fleet.apply_command(Command::Seen(vec![Fact::Silent(LVS_2)]));
+    fleet.apply_command(Command::Observed(vec![Fact::Silent(LVS_2)]));
     let message = Message::from_event_range(
         &fleet.state,
-        &lvsmesh_core::service_health::Facts::held(true),
+        &lvsmesh_core::health::service_health::Facts::held(true),
         0,
         1,
         &BTreeSet::new(),

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::kernel_planner::service_keys;
+use lvsmesh_core::kernel_diff::ServiceKey;
+use lvsmesh_core::kernel_target::service_keys;
 use lvsmesh_core::model::{Member, SetName, Vip};
 use lvsmesh_core::notify::hooks::Claim;
-use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::Master;
 use tokio::sync::watch;

@@ -1,8 +1,8 @@
 //! Lets the survivor of a pair lead alone until its partner returns, and detects a partner that has done the same.
 //! ADR 0019 has the rules and their reasons.
 
+use lvsmesh_core::fleet::node_down::Declaration;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::node_down::Declaration;
 use prost::Message as _;
 use raft::GetEntriesContext;
 use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};

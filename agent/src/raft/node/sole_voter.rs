@@ -1,10 +1,10 @@
 //! Prevents a sole voter from electing itself based only on its disk, which may have been restored. See
-//! [`lvsmesh_core::sole_voter`].
+//! [`lvsmesh_core::fleet::sole_voter`].
 
 use std::collections::BTreeSet;
 
+use lvsmesh_core::fleet::sole_voter::{LogPosition, Objection, Responder};
 use lvsmesh_core::model::{Member, NodeId};
-use lvsmesh_core::sole_voter::{LogPosition, Objection, Responder};
 use lvsmesh_core::state::State;
 use raft::eraftpb::{Message, MessageType};
 

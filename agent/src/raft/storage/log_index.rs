@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
+use lvsmesh_core::fleet::node_down::Declaration;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::node_down::Declaration;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{RaftState, StorageError};
 

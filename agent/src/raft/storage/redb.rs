@@ -7,8 +7,10 @@ use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use lvsmesh_core::fleet::node_down::Declaration;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::node_down::Declaration;
+use lvsmesh_core::state::Rules;
+use lvsmesh_proto::convert::snapshot_cluster_version;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
@@ -40,7 +42,7 @@ const TRUNCATED_KEY: &[u8] = b"truncated";
 const DECLARATION_KEY: &[u8] = b"node_down";
 const SNAPSHOT_KEY: &[u8] = b"snapshot";
 
-/// File format in which the snapshot is in [`META_TABLE`]. The next snapshot converts such a file.
+/// File format in which the snapshot is in [`META_TABLE`], as at cluster version 2.
 const FORMAT_V1: u64 = 1;
 /// File format in which the snapshot is in [`SNAPSHOT_TABLE`].
 const FORMAT_V2: u64 = 2;
@@ -213,7 +215,7 @@ impl LogStore for RedbStore {
         self.commit_transaction("write", |transaction| {
             transaction.open_table(ENTRIES_TABLE)?;
             let mut meta_table = transaction.open_table(META_TABLE)?;
-            meta_table.insert(FORMAT_KEY, FORMAT_V2.to_be_bytes().as_slice())?;
+            meta_table.insert(FORMAT_KEY, FORMAT_V1.to_be_bytes().as_slice())?;
             meta_table.insert(ID_KEY, id.0.to_be_bytes().as_slice())?;
             if let Some(initial_snapshot) = initial_snapshot {
                 write_snapshot(transaction, &mut meta_table, initial_snapshot)?;
@@ -457,9 +459,17 @@ fn write_snapshot(
     snapshot: &Snapshot,
 ) -> Result<(), redb::Error> {
     let mut snapshot_table = transaction.open_table(SNAPSHOT_TABLE)?;
-    snapshot_table.insert(SNAPSHOT_KEY, snapshot.encode_to_vec().as_slice())?;
-    meta_table.remove(SNAPSHOT_KEY)?;
-    meta_table.insert(FORMAT_KEY, FORMAT_V2.to_be_bytes().as_slice())?;
+    let bytes = snapshot.encode_to_vec();
+    let format = if Rules::at(snapshot_cluster_version(&snapshot.data)).stores_deltas {
+        meta_table.remove(SNAPSHOT_KEY)?;
+        snapshot_table.insert(SNAPSHOT_KEY, bytes.as_slice())?;
+        FORMAT_V2
+    } else {
+        snapshot_table.remove(SNAPSHOT_KEY)?;
+        meta_table.insert(SNAPSHOT_KEY, bytes.as_slice())?;
+        FORMAT_V1
+    };
+    meta_table.insert(FORMAT_KEY, format.to_be_bytes().as_slice())?;
     Ok(())
 }
 

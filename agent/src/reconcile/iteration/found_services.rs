@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::kernel_planner::Change;
-use lvsmesh_core::kernel_planner::found_services::{Marker, ServiceGroups, hand_back, preview};
-use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey, Table};
+use lvsmesh_core::kernel_diff::{Extent, NodePlan, Observed, ServiceKey, Table};
+use lvsmesh_core::kernel_target::Change;
+use lvsmesh_core::kernel_target::found_services::{Marker, ServiceGroups, hand_back, preview};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::Master;
 use lvsmesh_kernel::Kernel;

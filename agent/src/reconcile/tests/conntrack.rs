@@ -1,7 +1,7 @@
 //! Tests for the nftables table of `notrack`: when it is read, and what its failures affect.
 
 use lvsmesh_core::doctor::Severity;
-use lvsmesh_core::plan::ObservedConntrack;
+use lvsmesh_core::kernel_diff::ObservedConntrack;
 
 use super::*;
 

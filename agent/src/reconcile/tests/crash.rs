@@ -73,7 +73,7 @@ impl Machine {
     fn planned_service_keys(&self, tenure: Tenure) -> BTreeSet<ServiceKey> {
         let is_holder = tenure != Tenure::None;
         let plan =
-            lvsmesh_core::kernel_planner::plan_node(&self.fleet.state, self.node_id, is_holder);
+            lvsmesh_core::kernel_target::plan_node(&self.fleet.state, self.node_id, is_holder);
         plan.table.into_keys().collect()
     }
 }

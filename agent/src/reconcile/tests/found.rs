@@ -1,8 +1,8 @@
 //! Kernel objects that keepalived or a real server's script created before the agent needed them.
 
+use lvsmesh_core::kernel_diff::ipvs_settings::SyncRole;
+use lvsmesh_core::kernel_diff::{Address, Destination, Method, Sysctl, Table};
 use lvsmesh_core::model::{Coexist, Document, Pool, RealServer, Sync};
-use lvsmesh_core::plan::ipvs_settings::SyncRole;
-use lvsmesh_core::plan::{Address, Destination, Method, Sysctl, Table};
 use lvsmesh_core::vrrp::Master;
 
 use super::*;

@@ -146,7 +146,7 @@ async fn survivor_becomes_a_single_node_fleet_in_a_new_epoch() {
     let store = RedbStore::open(&log_path(&survivor.config.data_dir)).unwrap();
     let state = convert::decode_snapshot(&store.stored_snapshot().unwrap().unwrap().data).unwrap();
     assert_eq!((state.revision(), state.next_id()), (1, NodeId(4)), "no id is given twice");
-    assert_eq!(state.departed().map(|member| member.id.0).collect::<Vec<_>>(), [3, 1]);
+    assert_eq!(state.former_members().map(|member| member.id.0).collect::<Vec<_>>(), [3, 1]);
     assert_eq!(state.join_tokens().keys().collect::<Vec<_>>(), [(NodeId(2), &[2; 32])]);
     drop(store);
     // Recovery can be repeated, as after a failure partway through.

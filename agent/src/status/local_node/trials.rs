@@ -1,6 +1,6 @@
 //! This director's observations of the VIP groups on trial, as its status reports them.
 
-use lvsmesh_core::trial_observer::Server;
+use lvsmesh_core::vrrp::trial_observer::Server;
 use lvsmesh_proto::internal::v1::{SelfResponse, TrialObservation};
 
 use super::{LocalNode, Snapshot};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use lvsmesh_core::director_ranking::{Fitness, disconnected};
 use lvsmesh_core::doctor::connection_tables::FULL_CONNTRACK_TABLE;
+use lvsmesh_core::failover::director_ranking::{Fitness, disconnected};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 

@@ -1,7 +1,7 @@
 //! Tests of the summary, its causes, and the directors' states.
 
 use lvsmesh_core::events::Fact;
-use lvsmesh_core::service_health::{Facts, Holder, Holding};
+use lvsmesh_core::health::service_health::{Facts, Holder, Holding};
 use lvsmesh_proto::internal::v1::Links;
 
 use super::*;
@@ -150,7 +150,7 @@ fn unreachable_director_has_the_time_of_its_recorded_loss() {
     let mut responses = healthy_responses(&fleet);
     responses.insert(LVS_2, refused());
     let mut time_after = |fact: Fact, unix_ms: u64| {
-        let _outcome = fleet.state.apply_locally(unix_ms, Command::Seen(vec![fact]));
+        let _outcome = fleet.state.apply_locally(unix_ms, Command::Observed(vec![fact]));
         let mut status = build_status(&fleet, &responses);
         director_states::set_unreachable_times(&mut status.nodes, &fleet.state);
         status.nodes[1].state_since_unix_ms

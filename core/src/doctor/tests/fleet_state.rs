@@ -60,7 +60,7 @@ fn drain_and_override_of_a_departed_server_are_noted_and_raise_no_alert() {
     places.push(Place { service: Some("web".into()), ..Place::all_ports(ip(40)) });
     let (author, message) = Default::default();
     let said = Some(Override { verdict: Verdict::Up, author, unix_ms: 1, message, end_ms: None });
-    let force_up = Command::Override { places: vec![Place::at((ip(32), 80).into())], said };
+    let force_up = Command::Override { places: vec![Place::at((ip(32), 80).into())], value: said };
     let mut state = state_after([set_servers(&[1, 31, 32, 40]), drain(places), force_up]);
     let alerts =
         |state: &State| state.active_alerts().iter().filter(|it| it.kind == Kind::Drained).count();
@@ -126,7 +126,7 @@ fn lifetime_of_a_certificate_from_an_earlier_release_comes_from_the_audit_log() 
     let what = "operator create prometheus --role viewer".to_owned();
     let record = AuditRecord { author, from, unix_ms: 360 * DAY_MS, what, request };
     let mut parts = state_after([issue(1, None, 366)]).parts();
-    parts.acts = [(0, record)].into_iter().collect();
+    parts.audit_log = [(0, record)].into_iter().collect();
     assert_eq!(warning_days(&State::from_parts(parts).unwrap()), None);
 }
 

@@ -1,7 +1,7 @@
 //! `vrrp.sources` and `labels` of a VIP group.
 
 use super::*;
-use crate::kernel_planner::Interfaces;
+use crate::kernel_target::Interfaces;
 
 fn document_with_both_keys() -> Document {
     let mut tree = minimal_tree();

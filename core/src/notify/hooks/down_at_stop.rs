@@ -4,11 +4,11 @@
 
 use super::NotifiedRealServers;
 use super::quorum::keepalived_service_name;
-use crate::kernel_planner::{
+use crate::kernel_diff::ServiceKey;
+use crate::kernel_target::{
     Quorum, RealServerAvailability, quorums, real_server_availability, service_keys,
 };
 use crate::model::{NewServers, RealServer};
-use crate::plan::ServiceKey;
 use crate::state::State;
 
 /// The arguments of the notify calls that a stopping agent makes.

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::kernel_planner::Quorum;
-use crate::plan::ServiceKey;
+use crate::kernel_diff::ServiceKey;
+use crate::kernel_target::Quorum;
 
 impl Quorum {
     /// Returns the fields of the corresponding line in keepalived's `lvs_notify_fifo`.

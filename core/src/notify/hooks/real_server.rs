@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::quorum;
-use crate::kernel_planner::RealServerAvailability;
-use crate::plan::ServiceKey;
+use crate::kernel_diff::ServiceKey;
+use crate::kernel_target::RealServerAvailability;
 
 impl RealServerAvailability {
     /// Returns the fields of the corresponding line in keepalived's `lvs_notify_fifo`.

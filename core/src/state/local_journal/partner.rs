@@ -42,10 +42,10 @@ impl Journal {
     /// Returns the recorded changes of a holder, each with its time.
     pub fn moves(&self) -> impl Iterator<Item = (u64, Command)> {
         self.pending.iter().filter_map(|pending| {
-            let Command::Seen(facts) = &pending.command else { return None };
+            let Command::Observed(facts) = &pending.command else { return None };
             let mut facts = facts.clone();
             facts.retain(|fact| matches!(fact, Fact::Holds { .. } | Fact::HoldsSet { .. }));
-            (!facts.is_empty()).then_some((pending.unix_ms, Command::Seen(facts)))
+            (!facts.is_empty()).then_some((pending.unix_ms, Command::Observed(facts)))
         })
     }
 
@@ -53,7 +53,7 @@ impl Journal {
     pub fn adopt_moves(&mut self, replicated: &State, mut moves: Vec<(u64, Command)>) {
         let mut view = self.view(replicated);
         moves.retain(|(unix_ms, command)| {
-            matches!(command, Command::Seen(_))
+            matches!(command, Command::Observed(_))
                 && !view
                     .events()
                     .all()

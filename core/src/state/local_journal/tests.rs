@@ -101,7 +101,7 @@ impl Holder {
 
     fn mark_events_sent(&mut self) {
         let upto = self.view.events().reported_state().last;
-        self.push(Command::Seen(vec![Fact::Sent { target: "mail".into(), upto }]));
+        self.push(Command::Observed(vec![Fact::Sent { target: "mail".into(), upto }]));
     }
 
     fn commit(&mut self, unix_ms: u64, command: Command) {
@@ -116,7 +116,7 @@ impl Holder {
     /// Returns the number of events not yet sent by mail.
     fn unsent_event_count(&self) -> u64 {
         let reported = self.view.events().reported_state();
-        reported.last - reported.told["mail"].done
+        reported.last - reported.delivery_progress["mail"].done
     }
 }
 
@@ -179,8 +179,8 @@ fn compaction_keeps_net_effect_and_all_drains() {
 
 fn audited(author: &str, command: Command) -> Command {
     let (from, what, request) = Default::default();
-    Command::Asked {
-        act: AuditRecord { author: author.into(), unix_ms: 1, from, what, request },
+    Command::Audited {
+        record: AuditRecord { author: author.into(), unix_ms: 1, from, what, request },
         command: Some(Box::new(command)),
     }
 }
@@ -196,7 +196,7 @@ fn drain_or_override_command((last, overrides): Target, on: bool) -> Command {
     let (places, (author, message)) = (vec![Place::at(server_addr(last))], Default::default());
     let down = Override { verdict: Verdict::Down, author, message, unix_ms: 1, end_ms: None };
     match (overrides, on) {
-        (true, _) => Command::Override { places, said: on.then_some(down) },
+        (true, _) => Command::Override { places, value: on.then_some(down) },
         (false, true) => drain_command(last),
         (false, false) => undrain_command(last),
     }

@@ -51,8 +51,8 @@ fn single_use_token_admits_one_node_whose_key_is_kept_until_removal() {
 
 #[test]
 fn request_with_id_is_executed_once() {
-    let request_command = |author: &str, request: &str, servers: &[u8]| Command::Asked {
-        act: AuditRecord {
+    let request_command = |author: &str, request: &str, servers: &[u8]| Command::Audited {
+        record: AuditRecord {
             author: author.into(),
             from: String::new(),
             unix_ms: 5,
@@ -94,8 +94,8 @@ fn only_successful_requests_are_audited() {
         what: what.into(),
         request: String::new(),
     };
-    let audited = |what: &str, command: Option<Command>| Command::Asked {
-        act: record(what),
+    let audited = |what: &str, command: Option<Command>| Command::Audited {
+        record: record(what),
         command: command.map(Box::new),
     };
     let mut fleet = Fixture::new();
@@ -129,7 +129,7 @@ fn audit_log_keeps_last_200_changes() {
             what: "failover to a".into(),
             request: String::new(),
         };
-        fleet.apply_command(Command::Asked { act, command: None });
+        fleet.apply_command(Command::Audited { record: act, command: None });
     }
     let times = fleet.state.audit_log().all().map(|(_, record)| record.unix_ms);
     assert_eq!(Vec::from_iter(times), Vec::from_iter(2..=201));

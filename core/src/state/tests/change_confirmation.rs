@@ -1,8 +1,8 @@
 use super::*;
-use crate::command::{ConfirmationUpdate, TentativeChange};
+use crate::command::{ConfirmationUpdate, UnconfirmedChange};
 
 fn tentative_command(state: &State, next: &Document, within_ms: u64) -> Command {
-    Command::Try(TentativeChange {
+    Command::ApplyPending(UnconfirmedChange {
         amend: Amend {
             base: state.revision(),
             amendment: DocumentDelta::between(state.document(), next),
@@ -11,12 +11,12 @@ fn tentative_command(state: &State, next: &Document, within_ms: u64) -> Command 
             unix_ms: 5,
         },
         within_ms,
-        well: vec!["web".into()],
+        healthy_before: vec!["web".into()],
     })
 }
 
 fn update_command(revision: u64, fate: ConfirmationUpdate) -> Command {
-    Command::Trial { revision, fate }
+    Command::Confirmation { revision, update: fate }
 }
 
 fn timed_out() -> ConfirmationUpdate {
@@ -74,7 +74,7 @@ fn unconfirmed_change_is_rolled_back_and_recorded_in_history() {
     );
     // Two consecutive leaders may both propose the rollback.
     let late = fleet.apply_command(update_command(2, timed_out()));
-    assert_eq!(late, Outcome::Rejected(Rejection::NotOnTrial { revision: 2 }));
+    assert_eq!(late, Outcome::Rejected(Rejection::NotPending { revision: 2 }));
 }
 
 #[test]
@@ -95,7 +95,8 @@ fn confirmation_or_later_change_clears_pending_change() {
         (
             "an amendment",
             |fleet| {
-                let Command::Try(change) = tentative_command(&fleet.state, &document(&[5]), 1)
+                let Command::ApplyPending(change) =
+                    tentative_command(&fleet.state, &document(&[5]), 1)
                 else {
                     unreachable!()
                 };
@@ -116,7 +117,7 @@ fn confirmation_or_later_change_clears_pending_change() {
             "{case}"
         );
         let late = fleet.apply_command(update_command(2, timed_out()));
-        assert_eq!(late, Outcome::Rejected(Rejection::NotOnTrial { revision: 2 }), "{case}");
+        assert_eq!(late, Outcome::Rejected(Rejection::NotPending { revision: 2 }), "{case}");
         assert_eq!(fleet.state.revision(), revision, "{case}");
     }
 }

@@ -37,7 +37,7 @@ fn any_command() -> impl Strategy<Value = Command> {
             match kind {
                 0..3 => Command::Health(vec![change]),
                 3 => Command::Suspect(vec![change]),
-                4 => Command::Ratings(vec![DynamicWeight {
+                4 => Command::DynamicWeights(vec![DynamicWeight {
                     pool,
                     real_server,
                     weight: flag.then_some(3),

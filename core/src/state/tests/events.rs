@@ -67,7 +67,7 @@ fn each_state_change_emits_one_event() {
     let refused = "real server 10.0.0.3:80 of pool web is down: connection refused";
     #[rustfmt::skip]
     let steps: [(Command, &[&str]); 16] = [
-        (Command::Seen(vec![]),     &[]),
+        (Command::Observed(vec![]),     &[]),
         (server_down_command(3),                   &[refused]),
         (server_down_command(3),                   &[]),
         (drain(true),               &["real server 10.0.0.4 is drained by operator/ann: disk",
@@ -128,12 +128,12 @@ fn leader_observations_emit_events_only_on_change() {
     let mut fleet = Fixture::new();
     for (step, (unix_ms, facts, expected)) in steps.into_iter().enumerate() {
         assert_eq!(
-            fleet.apply_and_collect_events(unix_ms, Command::Seen(facts)),
+            fleet.apply_and_collect_events(unix_ms, Command::Observed(facts)),
             expected,
             "step {step}"
         );
     }
-    fleet.apply_and_collect_events(90_011, Command::Seen(vec![Fact::Silent(A)]));
+    fleet.apply_and_collect_events(90_011, Command::Observed(vec![Fact::Silent(A)]));
     fleet.apply_command(Command::Remove { name: "a".into(), vacates: true });
     assert_eq!(fleet.state.events().reported_state().silent, [], "nobody waits for it");
 }
@@ -144,7 +144,7 @@ fn event_log_keeps_last_1000_events() {
     let last = u64::try_from(MAX_EVENTS).unwrap() + 5;
     for round in 0..last {
         let fact = if round % 2 == 0 { Fact::Silent(A) } else { Fact::Answers(A) };
-        assert_eq!(fleet.apply_and_collect_events(round, Command::Seen(vec![fact])).len(), 1);
+        assert_eq!(fleet.apply_and_collect_events(round, Command::Observed(vec![fact])).len(), 1);
     }
     let events = fleet.state.events();
     let numbers: Vec<u64> = events.all().map(|event| event.number).collect();
@@ -163,7 +163,7 @@ fn flapping_real_server_evicts_no_other_event_from_cluster_version_8() {
         fleet.apply_command(Command::Finalize { level });
         fleet.apply_command(apply_document_command(document(&[3]), None));
         let start_ms = fleet.state.history_start_ms().unwrap();
-        fleet.apply_and_collect_events(start_ms, Command::Seen(vec![Fact::Silent(A)]));
+        fleet.apply_and_collect_events(start_ms, Command::Observed(vec![Fact::Silent(A)]));
         // Each round has an event for the server and one for its pool.
         for round in 1..=1500 {
             let fault = (round % 2 == 1).then(|| "refused".into());
@@ -185,7 +185,7 @@ fn flapping_real_server_evicts_no_other_event_from_cluster_version_8() {
         );
 
         for _ in 0..1100 {
-            fleet.apply_command(Command::Seen(vec![Fact::Answers(A), Fact::Silent(A)]));
+            fleet.apply_command(Command::Observed(vec![Fact::Answers(A), Fact::Silent(A)]));
         }
         assert_eq!(fleet.state.events().all().len(), if level == 8 { 2000 } else { 1000 });
     }
@@ -197,7 +197,7 @@ fn each_failover_set_has_its_own_holder_events_alert_and_history() {
     let holds = |node, why: &str| Fact::HoldsSet { set: db(), node, why: why.into() };
     let unheld = || Fact::SetUnheld { set: db(), why: "no carrier".into() };
     let mut fleet = Fixture::new();
-    assert_eq!(fleet.apply_and_collect_events(1, Command::Seen(vec![holds(A, "")])), [""; 0]);
+    assert_eq!(fleet.apply_and_collect_events(1, Command::Observed(vec![holds(A, "")])), [""; 0]);
     let mut with_set = document(&[3]);
     let vip = Vip::new("db", "eth0", 52, vec![IpAddr::from([192, 0, 2, 110])]);
     with_set.vips.push(Vip { failover_set: db(), ..vip });
@@ -214,7 +214,7 @@ fn each_failover_set_has_its_own_holder_events_alert_and_history() {
         (5000, vec![unheld(), unheld()],            &["no reachable director holds failover set db: no carrier"]),
     ];
     for (unix_ms, facts, expected) in steps {
-        assert_eq!(fleet.apply_and_collect_events(unix_ms, Command::Seen(facts)), expected);
+        assert_eq!(fleet.apply_and_collect_events(unix_ms, Command::Observed(facts)), expected);
     }
     let lost = fleet.state.active_alerts().into_iter().filter(|it| it.kind == Kind::VipsLost);
     assert_eq!(
@@ -240,7 +240,7 @@ fn trial_records_the_other_routers_moves_and_none_of_the_idle_holder() {
     let served = |by: &str| Fact::TrialServed { group: "web".into(), by: by.into() };
     let mut fleet = Fixture::new();
     fleet.apply_command(Command::Finalize { level: 10 });
-    fleet.apply_command(Command::Seen(vec![holder_fact(A, "")]));
+    fleet.apply_command(Command::Observed(vec![holder_fact(A, "")]));
     let mut on_trial = document(&[3]);
     on_trial.vips[0].trial = true;
     fleet.apply_command(apply_document_command(on_trial, None));
@@ -252,11 +252,11 @@ fn trial_records_the_other_routers_moves_and_none_of_the_idle_holder() {
         (served(""), &["nobody serves VIP group web, which is on trial"]),
     ];
     for (fact, expected) in steps {
-        assert_eq!(fleet.apply_and_collect_events(1, Command::Seen(vec![fact])), expected);
+        assert_eq!(fleet.apply_and_collect_events(1, Command::Observed(vec![fact])), expected);
     }
 
     fleet.apply_command(apply_document_command(document(&[3]), None));
     assert!(!fleet.state.is_news(&holder_fact(B, "")), "the end of the trial moves nothing");
-    let moved = fleet.apply_and_collect_events(2, Command::Seen(vec![holder_fact(A, "")]));
+    let moved = fleet.apply_and_collect_events(2, Command::Observed(vec![holder_fact(A, "")]));
     assert_eq!(moved, ["the VIPs moved from b to a"]);
 }

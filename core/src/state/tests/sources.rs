@@ -12,7 +12,7 @@ fn pool_switched_to_discovery_keeps_listed_servers_until_first_result() {
         fleet.apply_command(apply_document_command(listed, None));
         fleet.apply_command(server_down_command(4));
         if all_upgraded {
-            fleet.apply_command(Command::Seen(Vec::new()));
+            fleet.apply_command(Command::Observed(Vec::new()));
         }
         let mut with_dns = document(&[]);
         with_dns.pools[0].source = dns_source("web.example");

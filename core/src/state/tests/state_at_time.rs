@@ -53,13 +53,13 @@ fn as_of_reconstructs_every_recorded_state() {
             for_reboot: false,
         }),
     };
-    let facts = |facts: &[Fact]| Command::Seen(facts.to_vec());
+    let facts = |facts: &[Fact]| Command::Observed(facts.to_vec());
     let holds = |id| Fact::Holds { node: NodeId(id), why: String::new() };
     let unheld = || Fact::Unheld { why: "no carrier".into() };
     let mut fleet = Fixture::new();
     fleet.apply_command(apply_document_command(document(&[3, 4, 5]), None));
     // Raises the cluster version, which enables the event log.
-    fleet.apply_command(Command::Seen(vec![]));
+    fleet.apply_command(Command::Observed(vec![]));
     let steps = [
         facts(&[holds(1)]),
         health(3, Some("refused: by peer")),

@@ -5,8 +5,8 @@ mod fleet;
 use self::fleet::{Fleet, node_id};
 use super::*;
 use crate::failover::{FleetView, Loss, Outage};
-use crate::kernel_planner::election_rank;
-use crate::kernel_planner::preferred_directors_in;
+use crate::kernel_target::election_rank;
+use crate::kernel_target::preferred_directors_in;
 use crate::model::{Coexist, SetName};
 use crate::vrrp::hand_back_requests::HandBack;
 

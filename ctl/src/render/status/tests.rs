@@ -1,3 +1,4 @@
+use lvsmesh_core::health::service_health::Reason as Why;
 use lvsmesh_proto::v1::{FailbackStatus, PoolStatus};
 
 use super::*;
@@ -28,9 +29,14 @@ fn real_server(address: &str, weight: u32, node: &str, reason: &str) -> RealServ
         serving: reason.is_empty(),
         node: node.into(),
         reason: reason.into(),
-        state: String::new(),
+        intended: Some(reason.is_empty()),
         ..Default::default()
     }
+}
+
+fn set_verdict(service: &mut ServiceStatus, reason: &Why) {
+    service.verdict = reason.level().name().into();
+    service.reasons = vec![reason.into()];
 }
 
 fn healthy_status() -> StatusResponse {
@@ -68,6 +74,7 @@ fn healthy_status() -> StatusResponse {
             name: "web".into(),
             listens: strings(&["tcp 192.168.3.100:80"]),
             scheduler: "wlc".into(),
+            verdict: "serving".into(),
             ready: 2,
             total: 2,
             real_servers: vec![
@@ -218,7 +225,7 @@ fn wide_status_adds_drains_pools_and_extra_columns() {
     lvs-2   2  director, realserver  voter    192.168.3.102         7  0.1.0    converged           0         0  -
     web-1   3  realserver            witness  192.168.3.3           7  0.1.0    converged           0         0  -
 
-    WARNINGS
+    ALL WARNINGS
       lvs-1: unmanaged IPVS services: tcp 192.168.3.101:25
     ");
 }
@@ -252,6 +259,7 @@ fn lost_capacity_or_redundancy_is_reported_as_degraded() {
     );
     status.services[0].ready = 0;
     status.services.push(ServiceStatus { name: "empty".into(), ..ServiceStatus::default() });
+    status.services.iter_mut().for_each(|service| set_verdict(service, &Why::NoHolder));
     status.nodes[1].reachable = false;
     insta::assert_snapshot!(degraded_reasons(&status).join("\n"), @r"
     VIP group web is also on lvs-2
@@ -332,6 +340,7 @@ fn failure_reasons_appear_beside_affected_objects() {
         sorry: vec![],
         ..Default::default()
     });
+    set_verdict(&mut status.services[1], &Why::RealServersDown { down: 2, total: 5 });
     status.pools.push(PoolStatus {
         name: "dns".into(),
         source: "dns".into(),
@@ -374,8 +383,9 @@ fn failure_reasons_appear_beside_affected_objects() {
     lvs-1   1  director              voter    192.168.3.101         7  0.1.0    converged
     lvs-2   2  director, realserver  voter    192.168.3.102         7  0.1.0    converging
     web-1   3  realserver            witness  192.168.3.3           -  0.1.0    unreachable
-
-    WARNINGS
+    ");
+    insta::assert_snapshot!(warning_list(&status), @r"
+    ALL WARNINGS
       node web-1 has been silent for 12 s
       vip web: also on lvs-2
       lvs-1: unmanaged IPVS services: tcp 192.168.3.9:25, fwmark 7
@@ -420,6 +430,7 @@ fn service_table_lists_sorry_pools_with_the_reason_for_an_active_one() {
         real_servers: vec![real_server("192.168.3.9:80", 1, "", "")],
     };
     service.sorry = vec![active, last];
+    set_verdict(service, &Why::Sorry { pool: "spare".into(), because: reason.into() });
     assert_eq!(
         degraded_reasons(&status),
         [format!("service web is down: on sorry pool spare: {reason}")]
@@ -453,8 +464,7 @@ fn warning_is_shown_once_when_both_fleet_and_node_report_it() {
         "lvs-1: the kernel has no IPVS",
         "lvs-1: 2 changes by others repaired, last: add service tcp 192.168.3.100:80 (wlc)",
     ]);
-    let screen = render_status(&status, false);
-    assert!(screen.contains("down: no director holds the VIP"), "{screen}");
+    let screen = warning_list(&status);
     assert_eq!(screen.matches("no IPVS").count(), 1, "{screen}");
     assert_eq!(screen.matches("add service").count(), 1, "{screen}");
 }

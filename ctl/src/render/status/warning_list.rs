@@ -4,7 +4,7 @@ use lvsmesh_proto::v1::{NodeStatus, StatusResponse};
 
 use crate::render::escape_to_one_line;
 
-pub(super) fn warning_list(status: &StatusResponse, heading: &str) -> String {
+pub(super) fn warning_list(status: &StatusResponse) -> String {
     // Drop a node's own warning if a fleet warning, such as "cannot hold VIPs", already includes it.
     let is_duplicate = |line: &String| {
         let Some((node, message)) = line.split_once(": ") else { return false };
@@ -34,7 +34,7 @@ pub(super) fn warning_list(status: &StatusResponse, heading: &str) -> String {
             text += &format!("  {}\n", escape_to_one_line(line));
         }
     }
-    if text.is_empty() { text } else { format!("{heading}\n{text}") }
+    if text.is_empty() { text } else { format!("ALL WARNINGS\n{text}") }
 }
 
 fn node_warnings(node: &NodeStatus, is_reported: impl Fn(&str) -> bool) -> Vec<String> {
@@ -85,8 +85,8 @@ mod tests {
         let status =
             StatusResponse { nodes: names.map(node).into(), warnings, ..StatusResponse::default() };
         assert_eq!(
-            warning_list(&status, "ALL"),
-            "ALL\n  rs-1: disk full\n  rs-10: disk full\n  director lvs-1 cannot hold VIPs: disk full\n"
+            warning_list(&status),
+            "ALL WARNINGS\n  rs-1: disk full\n  rs-10: disk full\n  director lvs-1 cannot hold VIPs: disk full\n"
         );
     }
 }

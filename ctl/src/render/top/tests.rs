@@ -1,6 +1,6 @@
 use lvsmesh_proto::v1::{
     Concern, DirectorTraffic, RealServerStatus, RealServerTraffic, ServiceStatus, ServiceTraffic,
-    StatusResponse, VipStatus,
+    StatusResponse, Summary, VipStatus,
 };
 
 use super::*;
@@ -26,6 +26,7 @@ fn traffic_sample(resolvers: usize) -> WatchTrafficResponse {
     let service = |name: &str, ready, real_servers: Vec<_>| ServiceStatus {
         name: name.into(),
         listens: vec![format!("tcp 192.0.2.{}:80", name.len())],
+        verdict: if name == "web" { "degraded" } else { "serving" }.into(),
         ready,
         total: u32::try_from(real_servers.len()).unwrap(),
         real_servers,
@@ -54,6 +55,7 @@ fn traffic_sample(resolvers: usize) -> WatchTrafficResponse {
             service("web", 2, web),
         ],
         concerns: vec![concern],
+        summary: Some(Summary { state: "serving".into(), ..Summary::default() }),
         ..StatusResponse::default()
     };
     let server_traffic =

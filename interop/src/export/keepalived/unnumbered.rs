@@ -1,7 +1,7 @@
 //! Exports `unnumbered` VIP groups without `vrrp.interface`. keepalived cannot advertise on a link without an address,
 //! so their instances run on another link, and their addresses get `dev`.
 
-use lvsmesh_core::kernel_planner::Interfaces;
+use lvsmesh_core::kernel_target::Interfaces;
 use lvsmesh_core::model::{Document, Vip};
 
 use super::ExportContext;

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use lvsmesh_core::document::faults;
-use lvsmesh_core::kernel_planner::Interfaces;
+use lvsmesh_core::kernel_target::Interfaces;
 use lvsmesh_core::model::{Attach, Document, Vip};
 
 use super::interpret::{DirectorConfig, VrrpInstance};

@@ -4,7 +4,7 @@
 //! persistence, and the third flag of `sh` and `mh`. Marks are unsigned, because ipvsadm cannot parse the negative
 //! numbers that it prints for marks from 2^31.
 
-use lvsmesh_core::plan::ServiceSpec;
+use lvsmesh_core::kernel_diff::ServiceSpec;
 use lvsmesh_proto::v1::{IpvsDestination, IpvsService, ListIpvsResponse};
 
 use super::sort_order::{compare_destinations, compare_services, merge_sort};

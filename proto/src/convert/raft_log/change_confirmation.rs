@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lvsmesh_core::command::{Command, ConfirmationUpdate, TentativeChange};
+use lvsmesh_core::command::{Command, ConfirmationUpdate, UnconfirmedChange};
 use lvsmesh_core::model::{Document, DocumentDelta};
 use lvsmesh_core::state::PendingChange;
 
@@ -10,57 +10,73 @@ use super::document_delta;
 use super::error::DecodeError;
 use crate::internal::v1 as internal;
 
-impl From<&TentativeChange> for internal::Tried {
-    fn from(change: &TentativeChange) -> Self {
-        let TentativeChange { amend, within_ms, well } = change;
-        Self { amend: Some(amend.into()), within_ms: *within_ms, well: well.clone() }
+impl From<&UnconfirmedChange> for internal::UnconfirmedChange {
+    fn from(change: &UnconfirmedChange) -> Self {
+        let UnconfirmedChange { amend, within_ms, healthy_before } = change;
+        Self {
+            amend: Some(amend.into()),
+            within_ms: *within_ms,
+            healthy_before: healthy_before.clone(),
+        }
     }
 }
 
 pub(super) fn decode_tentative_change(
-    wire: internal::Tried,
-) -> Result<TentativeChange, DecodeError> {
+    wire: internal::UnconfirmedChange,
+) -> Result<UnconfirmedChange, DecodeError> {
     let amend = wire.amend.ok_or(DecodeError::Missing { field: "tried.amend" })?;
-    Ok(TentativeChange {
+    Ok(UnconfirmedChange {
         amend: document_delta::decode_amend(amend)?,
         within_ms: wire.within_ms,
-        well: wire.well,
+        healthy_before: wire.healthy_before,
     })
 }
 
 pub(super) fn encode_confirmation_update(
     revision: u64,
-    fate: &ConfirmationUpdate,
-) -> internal::TrialFate {
-    use internal::trial_fate::Fate as Wire;
-    let fate = match fate.clone() {
+    update: &ConfirmationUpdate,
+) -> internal::ConfirmationUpdate {
+    use internal::confirmation_update::Update as Wire;
+    let update = match update.clone() {
         ConfirmationUpdate::Left(left_ms) => Wire::Left(left_ms),
         ConfirmationUpdate::Confirmed { author } => Wire::Confirmed(author),
         ConfirmationUpdate::TakenBack { author, why, unix_ms } => {
             Wire::TakenBack(internal::TakenBack { author, why, unix_ms })
         }
     };
-    internal::TrialFate { revision, fate: Some(fate) }
+    internal::ConfirmationUpdate { revision, update: Some(update) }
 }
 
 pub(super) fn decode_confirmation_update(
-    wire: internal::TrialFate,
+    wire: internal::ConfirmationUpdate,
 ) -> Result<Command, DecodeError> {
-    use internal::trial_fate::Fate as Wire;
-    let fate = match wire.fate.ok_or(DecodeError::Missing { field: "trial.fate" })? {
+    use internal::confirmation_update::Update as Wire;
+    let update = match wire.update.ok_or(DecodeError::Missing { field: "trial.update" })? {
         Wire::Left(left_ms) => ConfirmationUpdate::Left(left_ms),
         Wire::Confirmed(author) => ConfirmationUpdate::Confirmed { author },
         Wire::TakenBack(internal::TakenBack { author, why, unix_ms }) => {
             ConfirmationUpdate::TakenBack { author, why, unix_ms }
         }
     };
-    Ok(Command::Trial { revision: wire.revision, fate })
+    Ok(Command::Confirmation { revision: wire.revision, update })
 }
 
 /// Encodes a change that awaits confirmation for a snapshot. `document` is the snapshot's current document.
-pub(super) fn encode_pending_change(trial: &PendingChange, document: &Document) -> internal::Trial {
-    let PendingChange { author, back_to, before, within_ms, left_ms, index, unix_ms, well } = trial;
-    internal::Trial {
+pub(super) fn encode_pending_change(
+    trial: &PendingChange,
+    document: &Document,
+) -> internal::PendingChange {
+    let PendingChange {
+        author,
+        back_to,
+        before,
+        within_ms,
+        left_ms,
+        index,
+        unix_ms,
+        healthy_before,
+    } = trial;
+    internal::PendingChange {
         author: author.clone(),
         back_to: *back_to,
         back: Some((&DocumentDelta::between(document, before)).into()),
@@ -68,12 +84,12 @@ pub(super) fn encode_pending_change(trial: &PendingChange, document: &Document) 
         left_ms: *left_ms,
         index: *index,
         unix_ms: *unix_ms,
-        well: well.clone(),
+        healthy_before: healthy_before.clone(),
     }
 }
 
 pub(super) fn decode_pending_change(
-    wire: internal::Trial,
+    wire: internal::PendingChange,
     document: &Document,
 ) -> Result<PendingChange, DecodeError> {
     let missing = DecodeError::Missing { field: "trial.back" };
@@ -82,7 +98,25 @@ pub(super) fn decode_pending_change(
         .map(document_delta::decode_delta)
         .transpose()?
         .and_then(|rollback| rollback.apply_to(document));
-    let internal::Trial { author, back_to, within_ms, left_ms, index, unix_ms, well, .. } = wire;
+    let internal::PendingChange {
+        author,
+        back_to,
+        within_ms,
+        left_ms,
+        index,
+        unix_ms,
+        healthy_before,
+        ..
+    } = wire;
     let before = Arc::new(rollback.ok_or(missing)?);
-    Ok(PendingChange { author, back_to, before, within_ms, left_ms, index, unix_ms, well })
+    Ok(PendingChange {
+        author,
+        back_to,
+        before,
+        within_ms,
+        left_ms,
+        index,
+        unix_ms,
+        healthy_before,
+    })
 }

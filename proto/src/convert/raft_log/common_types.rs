@@ -134,7 +134,7 @@ impl TryFrom<internal::HealthChange> for HealthChange {
     }
 }
 
-impl From<&DynamicWeight> for internal::Rating {
+impl From<&DynamicWeight> for internal::DynamicWeight {
     fn from(rating: &DynamicWeight) -> Self {
         Self {
             pool: rating.pool.clone(),
@@ -144,17 +144,17 @@ impl From<&DynamicWeight> for internal::Rating {
     }
 }
 
-impl TryFrom<internal::Rating> for DynamicWeight {
+impl TryFrom<internal::DynamicWeight> for DynamicWeight {
     type Error = DecodeError;
 
-    fn try_from(wire: internal::Rating) -> Result<Self, DecodeError> {
+    fn try_from(wire: internal::DynamicWeight) -> Result<Self, DecodeError> {
         let real_server =
             parse_field("rating.real_server", &wire.real_server, EXPECTED_SOCKET_ADDR)?;
         Ok(Self { pool: wire.pool, real_server, weight: wire.weight })
     }
 }
 
-impl From<&SlowStartStep> for internal::Share {
+impl From<&SlowStartStep> for internal::SlowStartStep {
     fn from(share: &SlowStartStep) -> Self {
         Self {
             pool: share.pool.clone(),
@@ -164,10 +164,10 @@ impl From<&SlowStartStep> for internal::Share {
     }
 }
 
-impl TryFrom<internal::Share> for SlowStartStep {
+impl TryFrom<internal::SlowStartStep> for SlowStartStep {
     type Error = DecodeError;
 
-    fn try_from(wire: internal::Share) -> Result<Self, DecodeError> {
+    fn try_from(wire: internal::SlowStartStep) -> Result<Self, DecodeError> {
         let real_server =
             parse_field("share.real_server", &wire.real_server, EXPECTED_SOCKET_ADDR)?;
         let tenths = u8::try_from(wire.tenths).unwrap_or(u8::MAX);

@@ -46,8 +46,8 @@ pub fn encode_entry_at(
 }
 
 fn to_log_entry_message(unix_ms: u64, command: &Command) -> internal::LogEntry {
-    let (act, inner) = if let Command::Asked { act, command } = command {
-        (Some(act), command.as_deref())
+    let (record, inner) = if let Command::Audited { record, command } = command {
+        (Some(record), command.as_deref())
     } else {
         (None, Some(command))
     };
@@ -55,7 +55,7 @@ fn to_log_entry_message(unix_ms: u64, command: &Command) -> internal::LogEntry {
         unix_ms,
         level: OLDEST,
         vacates: matches!(inner, Some(Command::Remove { vacates: true, .. })),
-        act: act.map(|act| operators::encode_audit_record(act, 0)),
+        audit_record: record.map(|record| operators::encode_audit_record(record, 0)),
         command: inner.and_then(encode_command),
         ..Default::default()
     }
@@ -67,9 +67,9 @@ fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
     Some(match command {
         Command::Apply(apply) => Wire::Apply(apply.into()),
         Command::Amend(amend) => Wire::Amend(amend.into()),
-        Command::Try(change) => Wire::Tried(change.into()),
-        Command::Trial { revision, fate } => {
-            Wire::Trial(change_confirmation::encode_confirmation_update(*revision, fate))
+        Command::ApplyPending(change) => Wire::ApplyPending(change.into()),
+        Command::Confirmation { revision, update } => {
+            Wire::Confirmation(change_confirmation::encode_confirmation_update(*revision, update))
         }
         Command::Admit(candidate) => Wire::Admit(candidate.into()),
         Command::Remove { name, .. } => Wire::Remove(name.clone()),
@@ -80,12 +80,12 @@ fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
         Command::Suspect(changes) => Wire::Suspect(internal::HealthChanges {
             changes: changes.iter().map(Into::into).collect(),
         }),
-        Command::Ratings(ratings) => {
-            Wire::Ratings(internal::Ratings { ratings: ratings.iter().map(Into::into).collect() })
-        }
-        Command::Shares(shares) => {
-            Wire::Shares(internal::Shares { shares: shares.iter().map(Into::into).collect() })
-        }
+        Command::DynamicWeights(ratings) => Wire::DynamicWeights(internal::DynamicWeights {
+            weights: ratings.iter().map(Into::into).collect(),
+        }),
+        Command::SlowStart(shares) => Wire::SlowStart(internal::SlowStartSteps {
+            steps: shares.iter().map(Into::into).collect(),
+        }),
         Command::Discovered(discovered) => Wire::Discovered(discovered.into()),
         Command::Reports(reports) => {
             Wire::Reports(internal::Reports { reports: reports.iter().map(Into::into).collect() })
@@ -97,9 +97,9 @@ fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
         Command::Rebooted { places } => Wire::Rebooted(internal::Rebooted {
             places: places.iter().map(drain::format_target).collect(),
         }),
-        Command::Override { places, said } => Wire::Overrides(internal::OverrideChange {
+        Command::Override { places, value } => Wire::Overrides(internal::OverrideChange {
             places: places.iter().map(drain::format_target).collect(),
-            said: said.as_ref().map(Into::into),
+            value: value.as_ref().map(Into::into),
         }),
         Command::EndOverrides { unix_ms } => Wire::EndOverrides(*unix_ms),
         Command::Routes { node, reports } => Wire::Routes(internal::RouteReports {
@@ -123,8 +123,8 @@ fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
             unix_ms: *unix_ms,
         }),
         Command::RevokeOperator { which } => Wire::RevokeOperator(which.clone()),
-        Command::Seen(facts) => {
-            Wire::Seen(internal::Facts { facts: facts.iter().map(Into::into).collect() })
+        Command::Observed(facts) => {
+            Wire::Observed(internal::Facts { facts: facts.iter().map(Into::into).collect() })
         }
         Command::Finalize { level } => Wire::Finalize(*level),
         Command::SetFleetId(id) => Wire::FleetId(id.to_string()),
@@ -139,8 +139,8 @@ fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
                 changes: changes.iter().map(change).collect(),
             })
         }
-        // The audit record is stored once, in `LogEntry.act`.
-        Command::Asked { command, .. } => return command.as_deref().and_then(encode_command),
+        // The audit record is stored once, in `LogEntry.audit_record`.
+        Command::Audited { command, .. } => return command.as_deref().and_then(encode_command),
     })
 }
 
@@ -162,10 +162,10 @@ fn decode_local_change(wire: internal::merge::Change) -> Result<LocalChange, Dec
 fn from_log_entry_message(entry: internal::LogEntry) -> Result<Entry, DecodeError> {
     check_feature_level(entry.level)?;
     let command = entry.command.map(|wire| decode_command(wire, entry.vacates)).transpose()?;
-    let command = match (entry.act, command) {
-        (Some(act), command) => {
-            let (_, act) = operators::decode_audit_record(act);
-            Command::Asked { act, command: command.map(Box::new) }
+    let command = match (entry.audit_record, command) {
+        (Some(record), command) => {
+            let (_, record) = operators::decode_audit_record(record);
+            Command::Audited { record, command: command.map(Box::new) }
         }
         (None, command) => command.ok_or(DecodeError::Missing { field: "entry.command" })?,
     };
@@ -181,8 +181,10 @@ fn decode_command(
     Ok(match wire {
         Wire::Apply(wire) => Command::Apply(decode_apply(wire)?),
         Wire::Amend(wire) => Command::Amend(document_delta::decode_amend(wire)?),
-        Wire::Tried(wire) => Command::Try(change_confirmation::decode_tentative_change(wire)?),
-        Wire::Trial(wire) => change_confirmation::decode_confirmation_update(wire)?,
+        Wire::ApplyPending(wire) => {
+            Command::ApplyPending(change_confirmation::decode_tentative_change(wire)?)
+        }
+        Wire::Confirmation(wire) => change_confirmation::decode_confirmation_update(wire)?,
         Wire::Admit(wire) => Command::Admit((&wire).try_into()?),
         Wire::Remove(name) => Command::Remove { name, vacates },
         Wire::Ready(wire) => Command::Ready(wire.into()),
@@ -192,11 +194,11 @@ fn decode_command(
         Wire::Suspect(wire) => Command::Suspect(
             wire.changes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         ),
-        Wire::Ratings(wire) => Command::Ratings(
-            wire.ratings.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        Wire::DynamicWeights(wire) => Command::DynamicWeights(
+            wire.weights.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         ),
-        Wire::Shares(wire) => Command::Shares(
-            wire.shares.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        Wire::SlowStart(wire) => Command::SlowStart(
+            wire.steps.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         ),
         Wire::Discovered(wire) => Command::Discovered(wire.try_into()?),
         Wire::Reports(wire) => Command::Reports(wire.reports.into_iter().map(Into::into).collect()),
@@ -221,7 +223,7 @@ fn decode_command(
                 .iter()
                 .map(|text| drain::parse_target(text))
                 .collect::<Result<_, _>>()?,
-            said: wire.said.map(overrides::decode_override).transpose()?,
+            value: wire.value.map(overrides::decode_override).transpose()?,
         },
         Wire::EndOverrides(unix_ms) => Command::EndOverrides { unix_ms },
         Wire::Routes(wire) => Command::Routes {
@@ -257,9 +259,9 @@ fn decode_command(
             unix_ms: wire.unix_ms,
         },
         Wire::RevokeOperator(which) => Command::RevokeOperator { which },
-        Wire::Seen(wire) => {
-            Command::Seen(wire.facts.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?)
-        }
+        Wire::Observed(wire) => Command::Observed(
+            wire.facts.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        ),
     })
 }
 

@@ -7,7 +7,7 @@ use lvsmesh_core::state::{Events, NotificationProgress, ReportedState};
 use super::error::DecodeError;
 use crate::convert::stored::drain_event;
 use crate::internal::v1::fact::Fact as Wire;
-use crate::internal::v1::partner::Partner as WirePartner;
+use crate::internal::v1::monitored_component::Component as WirePartner;
 use crate::{internal::v1 as internal, v1};
 
 /// Converts an event for the public API, including its human-readable `text`. Only an uncommitted event has no number.
@@ -89,7 +89,7 @@ impl From<&Fact> for internal::Fact {
             Fact::Answers(node) => Wire::Answers(node.0),
             Fact::Differs { node, what } => Wire::Differs(internal::Differs { node: node.0, what }),
             Fact::Fails { partner, why } => {
-                Wire::Fails(internal::Partner { why, ..(&partner).into() })
+                Wire::Fails(internal::MonitoredComponent { why, ..(&partner).into() })
             }
             Fact::Works(partner) => Wire::Works((&partner).into()),
             Fact::Agrees(node) => Wire::Agrees(node.0),
@@ -103,9 +103,11 @@ impl From<&Fact> for internal::Fact {
                 Wire::Regained(internal::Regained { since_unix_ms: since_ms, span_ms })
             }
             Fact::Sending { target, upto } => {
-                Wire::Sending(internal::Told { target, upto, begun: 0 })
+                Wire::Sending(internal::DeliveryProgress { target, upto, begun: 0 })
             }
-            Fact::Sent { target, upto } => Wire::Sent(internal::Told { target, upto, begun: 0 }),
+            Fact::Sent { target, upto } => {
+                Wire::Sent(internal::DeliveryProgress { target, upto, begun: 0 })
+            }
         };
         Self { fact: Some(fact) }
     }
@@ -145,15 +147,19 @@ impl TryFrom<internal::Fact> for Fact {
             Wire::Regained(internal::Regained { since_unix_ms, span_ms }) => {
                 Self::Regained { since_ms: since_unix_ms, span_ms }
             }
-            Wire::Sending(internal::Told { target, upto, .. }) => Self::Sending { target, upto },
-            Wire::Sent(internal::Told { target, upto, .. }) => Self::Sent { target, upto },
+            Wire::Sending(internal::DeliveryProgress { target, upto, .. }) => {
+                Self::Sending { target, upto }
+            }
+            Wire::Sent(internal::DeliveryProgress { target, upto, .. }) => {
+                Self::Sent { target, upto }
+            }
         })
     }
 }
 
-impl From<&MonitoredComponent> for internal::Partner {
+impl From<&MonitoredComponent> for internal::MonitoredComponent {
     fn from(partner: &MonitoredComponent) -> Self {
-        let partner = match partner.clone() {
+        let component = match partner.clone() {
             MonitoredComponent::Source(pool) => WirePartner::Source(pool),
             MonitoredComponent::Registry(registry) => WirePartner::Registry(registry),
             MonitoredComponent::Target(name) => WirePartner::Target(name),
@@ -162,15 +168,15 @@ impl From<&MonitoredComponent> for internal::Partner {
             MonitoredComponent::Path(service) => WirePartner::Path(service),
             MonitoredComponent::Addresses(group) => WirePartner::Addresses(group),
         };
-        Self { partner: Some(partner), why: String::new() }
+        Self { component: Some(component), why: String::new() }
     }
 }
 
-impl TryFrom<internal::Partner> for MonitoredComponent {
+impl TryFrom<internal::MonitoredComponent> for MonitoredComponent {
     type Error = DecodeError;
 
-    fn try_from(wire: internal::Partner) -> Result<Self, DecodeError> {
-        Ok(match wire.partner.ok_or(DecodeError::Missing { field: "partner.partner" })? {
+    fn try_from(wire: internal::MonitoredComponent) -> Result<Self, DecodeError> {
+        Ok(match wire.component.ok_or(DecodeError::Missing { field: "component.component" })? {
             WirePartner::Source(pool) => Self::Source(pool),
             WirePartner::Registry(place) => Self::Registry(place),
             WirePartner::Target(name) => Self::Target(name),
@@ -183,24 +189,24 @@ impl TryFrom<internal::Partner> for MonitoredComponent {
 }
 
 /// Encodes the event log for a snapshot. Both results are empty if no event was ever recorded.
-pub(super) fn to_snapshot(events: &Events) -> (Vec<v1::Event>, Option<internal::Known>) {
+pub(super) fn to_snapshot(events: &Events) -> (Vec<v1::Event>, Option<internal::ReportedState>) {
     if *events == Events::default() {
         return (Vec::new(), None);
     }
-    let known = events.reported_state();
+    let reported = events.reported_state();
     let pool_names = |is_healthy| {
-        let pool_names = known.pools.iter().filter(move |(_, enough)| **enough == is_healthy);
+        let pool_names = reported.pools.iter().filter(move |(_, enough)| **enough == is_healthy);
         pool_names.map(|(name, _)| name.clone()).collect()
     };
-    let known = internal::Known {
-        last: known.last,
-        holder: known.holder.clone(),
-        unheld: known.unheld,
-        yields: known.yields.as_ref().map(|(why, _)| why.clone()),
-        yields_unix_ms: known.yields.as_ref().map_or(0, |(_, at)| *at),
-        silent: known.silent.iter().map(|node| node.0).collect(),
-        differing: known.differing.iter().map(|node| node.0).collect(),
-        repaired: known
+    let reported = internal::ReportedState {
+        last: reported.last,
+        holder: reported.holder.clone(),
+        unheld: reported.unheld,
+        yields: reported.yields.as_ref().map(|(why, _)| why.clone()),
+        yields_unix_ms: reported.yields.as_ref().map_or(0, |(_, at)| *at),
+        silent: reported.silent.iter().map(|node| node.0).collect(),
+        differing: reported.differing.iter().map(|node| node.0).collect(),
+        repaired: reported
             .repaired
             .iter()
             .map(|(node, &(run, count))| internal::Repaired {
@@ -210,7 +216,7 @@ pub(super) fn to_snapshot(events: &Events) -> (Vec<v1::Event>, Option<internal::
                 last: String::new(),
             })
             .collect(),
-        ending: known
+        ending: reported
             .ending
             .iter()
             .map(|(node, &end_unix_ms)| internal::Ends {
@@ -219,75 +225,81 @@ pub(super) fn to_snapshot(events: &Events) -> (Vec<v1::Event>, Option<internal::
                 what: String::new(),
             })
             .collect(),
-        without_quorum_unix_ms: known.without_quorum,
-        failing: known.failing.iter().map(Into::into).collect(),
-        sets: known
+        without_quorum_unix_ms: reported.without_quorum,
+        failing: reported.failing.iter().map(Into::into).collect(),
+        sets: reported
             .set_holders
             .iter()
-            .map(|(set, holder)| internal::KnownSet {
+            .map(|(set, holder)| internal::ReportedSet {
                 set: set.as_str().to_owned(),
                 holder: holder.clone(),
-                unheld: known.unheld_sets.contains(set),
+                unheld: reported.unheld_sets.contains(set),
             })
             .collect(),
-        well: pool_names(true),
-        short: pool_names(false),
-        told: known
-            .told
+        pools_at_quorum: pool_names(true),
+        pools_below_quorum: pool_names(false),
+        delivery_progress: reported
+            .delivery_progress
             .iter()
-            .map(|(target, &NotificationProgress { done, begun })| internal::Told {
+            .map(|(target, &NotificationProgress { done, begun })| internal::DeliveryProgress {
                 target: target.clone(),
                 upto: done,
                 begun,
             })
             .collect(),
     };
-    (events.all().map(encode_without_text).collect(), Some(known))
+    (events.all().map(encode_without_text).collect(), Some(reported))
 }
 
 pub(super) fn from_snapshot(
     events: Vec<v1::Event>,
-    known: Option<internal::Known>,
+    reported: Option<internal::ReportedState>,
 ) -> Result<Events, DecodeError> {
-    let Some(known) = known else { return Ok(Events::default()) };
+    let Some(reported) = reported else { return Ok(Events::default()) };
     let events: Vec<Event> = events.into_iter().map(decode_event).collect::<Result<_, _>>()?;
-    let healthy_pools = known.well.into_iter().map(|name| (name, true));
-    let known = ReportedState {
-        last: known.last,
-        holder: known.holder,
-        unheld: known.unheld,
-        yields: known.yields.map(|why| (why, known.yields_unix_ms)),
-        silent: known.silent.into_iter().map(NodeId).collect(),
-        differing: known.differing.into_iter().map(NodeId).collect(),
-        repaired: known
+    let healthy_pools = reported.pools_at_quorum.into_iter().map(|name| (name, true));
+    let reported = ReportedState {
+        last: reported.last,
+        holder: reported.holder,
+        unheld: reported.unheld,
+        yields: reported.yields.map(|why| (why, reported.yields_unix_ms)),
+        silent: reported.silent.into_iter().map(NodeId).collect(),
+        differing: reported.differing.into_iter().map(NodeId).collect(),
+        repaired: reported
             .repaired
             .into_iter()
             .map(|entry| (NodeId(entry.node), (entry.run, entry.count)))
             .collect(),
-        ending: known
+        ending: reported
             .ending
             .into_iter()
             .map(|entry| (NodeId(entry.node), entry.end_unix_ms))
             .collect(),
-        without_quorum: known.without_quorum_unix_ms,
-        told: known
-            .told
+        without_quorum: reported.without_quorum_unix_ms,
+        delivery_progress: reported
+            .delivery_progress
             .into_iter()
             .map(|entry| {
                 (entry.target, NotificationProgress { done: entry.upto, begun: entry.begun })
             })
             .collect(),
-        failing: known.failing.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-        unheld_sets: known
+        failing: reported.failing.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        unheld_sets: reported
             .sets
             .iter()
             .filter(|it| it.unheld)
             .map(|it| SetName::new(&it.set))
             .collect(),
-        set_holders: known.sets.into_iter().map(|it| (SetName::new(&it.set), it.holder)).collect(),
-        pools: healthy_pools.chain(known.short.into_iter().map(|name| (name, false))).collect(),
+        set_holders: reported
+            .sets
+            .into_iter()
+            .map(|it| (SetName::new(&it.set), it.holder))
+            .collect(),
+        pools: healthy_pools
+            .chain(reported.pools_below_quorum.into_iter().map(|name| (name, false)))
+            .collect(),
     };
-    Ok(Events::restored(events, known))
+    Ok(Events::restored(events, reported))
 }
 
 #[cfg(test)]
@@ -312,7 +324,7 @@ mod tests {
         };
         let lost = Event { number: 1, failover_set: "db".into(), ..Event::new(Kind::VipsLost) };
         let events = Events::restored([lost], reported);
-        let (log, known) = to_snapshot(&events);
-        assert_eq!(from_snapshot(log, known).unwrap(), events);
+        let (log, reported) = to_snapshot(&events);
+        assert_eq!(from_snapshot(log, reported).unwrap(), events);
     }
 }

@@ -7,8 +7,8 @@ use lvsmesh_core::pki::lease_keys::{KeyName, KeyStep, LeaseKeys, NextKey};
 use super::error::DecodeError;
 use super::tokens::decode_digest;
 use crate::internal::v1 as internal;
-use crate::internal::v1::authority_turn::Turn as WireTurn;
 use crate::internal::v1::lease_key_step::Step as WireStep;
+use crate::internal::v1::rotation_step::Step as WireTurn;
 
 impl From<&Authority> for internal::Authority {
     fn from(authority: &Authority) -> Self {
@@ -31,9 +31,9 @@ fn decode_required_ca(
     wire.ok_or(DecodeError::Missing { field })?.try_into()
 }
 
-impl From<&RotationStep> for internal::AuthorityTurn {
-    fn from(turn: &RotationStep) -> Self {
-        let turn = match turn {
+impl From<&RotationStep> for internal::RotationStep {
+    fn from(step: &RotationStep) -> Self {
+        let step = match step {
             RotationStep::Begin { current, next, author, unix_ms } => {
                 WireTurn::Begin(internal::BeginRotation {
                     current: Some(current.into()),
@@ -48,16 +48,16 @@ impl From<&RotationStep> for internal::AuthorityTurn {
             RotationStep::Sign(pin) => WireTurn::Sign(pin.to_vec()),
             RotationStep::Finish(pin) => WireTurn::Finish(pin.to_vec()),
         };
-        Self { turn: Some(turn) }
+        Self { step: Some(step) }
     }
 }
 
-impl TryFrom<internal::AuthorityTurn> for RotationStep {
+impl TryFrom<internal::RotationStep> for RotationStep {
     type Error = DecodeError;
 
-    fn try_from(wire: internal::AuthorityTurn) -> Result<Self, DecodeError> {
-        let turn = wire.turn.ok_or(DecodeError::Missing { field: "authority.turn" })?;
-        Ok(match turn {
+    fn try_from(wire: internal::RotationStep) -> Result<Self, DecodeError> {
+        let step = wire.step.ok_or(DecodeError::Missing { field: "authority.step" })?;
+        Ok(match step {
             WireTurn::Begin(begin) => Self::Begin {
                 current: decode_required_ca("begin.current", begin.current)?,
                 next: decode_required_ca("begin.next", begin.next)?,

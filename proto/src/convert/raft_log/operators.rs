@@ -63,26 +63,26 @@ impl TryFrom<internal::Operator> for Operator {
 
 /// Encodes an audit record. In a snapshot, `revision` is the revision that was current when the action ran. In a log
 /// entry, it is 0.
-pub(super) fn encode_audit_record(act: &AuditRecord, revision: u64) -> internal::Act {
+pub(super) fn encode_audit_record(act: &AuditRecord, revision: u64) -> internal::AuditRecord {
     let AuditRecord { author, from, unix_ms, what, request: request_id } = act.clone();
-    internal::Act { author, from, unix_ms, what, revision, request_id }
+    internal::AuditRecord { author, from, unix_ms, what, revision, request_id }
 }
 
-pub(super) fn decode_audit_record(wire: internal::Act) -> (u64, AuditRecord) {
-    let internal::Act { author, from, unix_ms, what, revision, request_id: request } = wire;
+pub(super) fn decode_audit_record(wire: internal::AuditRecord) -> (u64, AuditRecord) {
+    let internal::AuditRecord { author, from, unix_ms, what, revision, request_id: request } = wire;
     (revision, AuditRecord { author, from, unix_ms, what, request })
 }
 
-impl From<&CachedOutcome> for internal::Answer {
+impl From<&CachedOutcome> for internal::CachedOutcome {
     fn from(answer: &CachedOutcome) -> Self {
         let CachedOutcome { author, request: request_id, revision, unchanged } = answer.clone();
         Self { author, request_id, revision, unchanged }
     }
 }
 
-impl From<internal::Answer> for CachedOutcome {
-    fn from(wire: internal::Answer) -> Self {
-        let internal::Answer { author, request_id: request, revision, unchanged } = wire;
+impl From<internal::CachedOutcome> for CachedOutcome {
+    fn from(wire: internal::CachedOutcome) -> Self {
+        let internal::CachedOutcome { author, request_id: request, revision, unchanged } = wire;
         Self { author, request, revision, unchanged }
     }
 }

@@ -30,10 +30,10 @@ pub(super) fn decode_override(wire: internal::Override) -> Result<Override, Deco
 }
 
 pub(super) fn to_snapshot((place, value): &(Place, Override)) -> internal::Overridden {
-    internal::Overridden { place: super::drain::format_target(place), said: Some(value.into()) }
+    internal::Overridden { place: super::drain::format_target(place), value: Some(value.into()) }
 }
 
 pub(super) fn from_snapshot(wire: internal::Overridden) -> Result<(Place, Override), DecodeError> {
-    let value = wire.said.ok_or(DecodeError::Missing { field: "overridden.said" })?;
+    let value = wire.value.ok_or(DecodeError::Missing { field: "overridden.value" })?;
     Ok((parse_target(&wire.place)?, decode_override(value)?))
 }

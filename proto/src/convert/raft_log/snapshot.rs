@@ -44,9 +44,9 @@ pub(super) fn snapshot_without_history(parts: Parts) -> internal::Snapshot {
         key_rotation::encode_lease_keys(&parts.lease_keys),
     );
     let (routes, drained_directors) = route_reports::to_snapshot(&parts.routes);
-    let (event_log, known) = events::to_snapshot(&parts.events);
-    let trial = parts
-        .trial
+    let (event_log, reported) = events::to_snapshot(&parts.events);
+    let pending_change = parts
+        .pending_change
         .as_ref()
         .map(|it| change_confirmation::encode_pending_change(it, parts.history.document()));
     let (amended, cluster_version) = cluster_version::encode(parts.version);
@@ -59,36 +59,36 @@ pub(super) fn snapshot_without_history(parts: Parts) -> internal::Snapshot {
         revision: parts.history.summaries().next_back().map_or(0, |last| last.revision),
         history: Vec::new(),
         members: parts.members.iter().map(Into::into).collect(),
-        departed: parts.departed.iter().map(Into::into).collect(),
+        former_members: parts.former_members.iter().map(Into::into).collect(),
         next_id: parts.next_id,
         readiness: parts.readiness.iter().map(Into::into).collect(),
         health: parts.health.iter().map(Into::into).collect(),
         suspects: parts.suspects.iter().map(Into::into).collect(),
         discovered: parts.discovered.iter().map(Into::into).collect(),
-        left: parts.left.iter().map(ToString::to_string).collect(),
+        removed_addresses: parts.removed_addresses.iter().map(ToString::to_string).collect(),
         amended,
         cluster_version,
         drains: parts.drains.iter().map(drain::to_snapshot).collect(),
         overrides: parts.overrides.iter().map(overrides::to_snapshot).collect(),
-        short: parts.short,
-        shares: parts.shares.iter().map(Into::into).collect(),
-        ratings: parts.ratings.iter().map(Into::into).collect(),
-        tokens: parts.doors.tokens().map(Into::into).collect(),
-        keys: parts.doors.keys().map(tokens::encode_node_key).collect(),
+        pools_below_quorum: parts.pools_below_quorum,
+        slow_starts: parts.slow_starts.iter().map(Into::into).collect(),
+        dynamic_weights: parts.dynamic_weights.iter().map(Into::into).collect(),
+        tokens: parts.join_tokens.tokens().map(Into::into).collect(),
+        keys: parts.join_tokens.keys().map(tokens::encode_node_key).collect(),
         authorities,
         lease_keys,
-        acts: parts
-            .acts
+        audit_log: parts
+            .audit_log
             .all()
             .map(|(revision, act)| operators::encode_audit_record(act, *revision))
             .collect(),
         operators: parts.operators.all().map(Into::into).collect(),
         events: event_log,
-        known,
-        trial,
+        reported,
+        pending_change,
         routes,
         drained_directors,
-        answered: parts.answered.all().map(Into::into).collect(),
+        idempotency_cache: parts.idempotency_cache.all().map(Into::into).collect(),
     }
 }
 
@@ -146,8 +146,8 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
     check_feature_level(snapshot.level.max(snapshot.cluster_version))?;
     let version = cluster_version::decode(&snapshot);
     let history = decode_history(snapshot.history)?;
-    let trial = snapshot
-        .trial
+    let pending_change = snapshot
+        .pending_change
         .map(|it| change_confirmation::decode_pending_change(it, history.document()))
         .transpose()?;
     let parts = Parts {
@@ -158,11 +158,11 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
             .transpose()?,
         recent_changes: recent_changes::decode(snapshot.recent_changes.unwrap_or_default())?,
         history,
-        trial,
+        pending_change,
         routes: route_reports::from_snapshot(snapshot.routes, snapshot.drained_directors)?,
         version,
         members: decode_all(snapshot.members, TryInto::try_into)?,
-        departed: decode_all(snapshot.departed, TryInto::try_into)?,
+        former_members: decode_all(snapshot.former_members, TryInto::try_into)?,
         next_id: snapshot.next_id,
         readiness: snapshot.readiness.into_iter().map(Into::into).collect(),
         health: decode_all(snapshot.health, TryInto::try_into)?,
@@ -170,22 +170,22 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
         discovered: decode_all(snapshot.discovered, TryInto::try_into)?,
         drains: decode_all(snapshot.drains, drain::from_snapshot)?,
         overrides: decode_all(snapshot.overrides, overrides::from_snapshot)?,
-        short: snapshot.short,
-        shares: decode_all(snapshot.shares, TryInto::try_into)?,
-        ratings: decode_all(snapshot.ratings, TryInto::try_into)?,
-        left: decode_all(snapshot.left, |text: String| {
-            parse_field("snapshot.left", &text, EXPECTED_ADDRESS)
+        pools_below_quorum: snapshot.pools_below_quorum,
+        slow_starts: decode_all(snapshot.slow_starts, TryInto::try_into)?,
+        dynamic_weights: decode_all(snapshot.dynamic_weights, TryInto::try_into)?,
+        removed_addresses: decode_all(snapshot.removed_addresses, |text: String| {
+            parse_field("snapshot.removed_addresses", &text, EXPECTED_ADDRESS)
         })?,
-        doors: JoinTokens::restored(
+        join_tokens: JoinTokens::restored(
             decode_all(snapshot.tokens, Token::try_from)?,
             decode_all(snapshot.keys, tokens::decode_node_key)?,
         ),
         authorities: key_rotation::decode_authorities(snapshot.authorities)?,
         lease_keys: key_rotation::decode_lease_keys(snapshot.lease_keys)?,
         operators: decode_all(snapshot.operators, Operator::try_from)?.into_iter().collect(),
-        answered: snapshot.answered.into_iter().map(Into::into).collect(),
-        acts: snapshot.acts.into_iter().map(operators::decode_audit_record).collect(),
-        events: events::from_snapshot(snapshot.events, snapshot.known)?,
+        idempotency_cache: snapshot.idempotency_cache.into_iter().map(Into::into).collect(),
+        audit_log: snapshot.audit_log.into_iter().map(operators::decode_audit_record).collect(),
+        events: events::from_snapshot(snapshot.events, snapshot.reported)?,
     };
     let state = State::from_parts(parts)?;
     if state.revision() != snapshot.revision {

@@ -27,17 +27,17 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
         revision,
         amended,
         cluster_version,
-        trial,
+        pending_change,
         members,
-        departed,
+        former_members,
         next_id,
-        left,
+        removed_addresses,
         readiness,
         mut health,
         suspects,
-        short,
-        shares,
-        ratings,
+        pools_below_quorum,
+        slow_starts,
+        dynamic_weights,
         mut discovered,
         drains,
         overrides,
@@ -46,10 +46,10 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
         authorities,
         lease_keys,
         operators,
-        acts,
-        answered,
+        audit_log,
+        idempotency_cache,
         events,
-        known,
+        reported,
     } = snapshot_without_history(state.parts());
     health.iter_mut().for_each(|change| change.on_agent = None);
     for discovered in &mut discovered {
@@ -67,16 +67,26 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
     let empty = Snapshot::default;
     let parts = [
         ("cluster version", Snapshot { amended, cluster_version, fleet_id, ..empty() }),
-        ("revision", Snapshot { fleet, revision, trial, ..empty() }),
-        ("members", Snapshot { members, departed, next_id, ..empty() }),
-        ("removed real servers", Snapshot { left, ..empty() }),
+        ("revision", Snapshot { fleet, revision, pending_change, ..empty() }),
+        ("members", Snapshot { members, former_members, next_id, ..empty() }),
+        ("removed real servers", Snapshot { removed_addresses, ..empty() }),
         ("readiness", Snapshot { readiness, ..empty() }),
-        ("health", Snapshot { health, suspects, short, shares, ratings, ..empty() }),
+        (
+            "health",
+            Snapshot {
+                health,
+                suspects,
+                pools_below_quorum,
+                slow_starts,
+                dynamic_weights,
+                ..empty()
+            },
+        ),
         ("discovery", Snapshot { discovered, ..empty() }),
         ("drains and overrides", Snapshot { drains, overrides, drained_directors, ..empty() }),
         ("credentials", Snapshot { tokens, keys, authorities, lease_keys, operators, ..empty() }),
-        ("audit log", Snapshot { acts, answered, recent_changes, ..empty() }),
-        ("events", Snapshot { events, known, routes, ..empty() }),
+        ("audit log", Snapshot { audit_log, idempotency_cache, recent_changes, ..empty() }),
+        ("events", Snapshot { events, reported, routes, ..empty() }),
     ];
     let document = ("document", v1::Document::from(&**state.declared_document()).encode_to_vec());
     let parts = [document].into_iter().chain(parts.map(|(name, it)| (name, it.encode_to_vec())));

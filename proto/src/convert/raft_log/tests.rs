@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use lvsmesh_core::command::{
     Amend, Apply, AuditRecord, Candidate, Command, ConfirmationUpdate, Discovered, Drain,
     DynamicWeight, Enrol, HealthChange, Outcome, Override, Place, Readiness, SlowStartStep,
-    SourceStatus, TentativeChange, Verdict,
+    SourceStatus, UnconfirmedChange, Verdict,
 };
 use lvsmesh_core::events::Fact;
 use lvsmesh_core::health::Unhealthy;
@@ -165,13 +165,13 @@ fn change_awaiting_confirmation(
     document: &Document,
     within_ms: u64,
     healthy_service: String,
-) -> TentativeChange {
+) -> UnconfirmedChange {
     let (base, amendment) = (state.revision(), DocumentDelta::between(state.document(), document));
     let (author, message) = ("operator/ann".into(), "why".into());
-    TentativeChange {
+    UnconfirmedChange {
         amend: Amend { base, amendment, author, message, unix_ms: 7 },
         within_ms,
-        well: vec![healthy_service],
+        healthy_before: vec![healthy_service],
     }
 }
 
@@ -205,13 +205,13 @@ fn arb_command() -> impl Strategy<Value = Command> {
         proptest::collection::vec(place.clone(), 0..3)
             .prop_map(|places| Command::Rebooted { places }),
         (proptest::collection::vec(place.clone(), 0..3), option::of(arb_override))
-            .prop_map(|(places, arb_override)| Command::Override { places, said: arb_override }),
+            .prop_map(|(places, arb_override)| Command::Override { places, value: arb_override }),
         any::<u64>().prop_map(|unix_ms| Command::EndOverrides { unix_ms }),
         (any::<u64>(), arb_confirmation_update())
-            .prop_map(|(revision, fate)| Command::Trial { revision, fate }),
+            .prop_map(|(revision, update)| Command::Confirmation { revision, update }),
         (arbitrary::document(), arb_text(), any::<u64>()).prop_map(
             |(document, healthy_service, within_ms)| {
-                Command::Try(change_awaiting_confirmation(
+                Command::ApplyPending(change_awaiting_confirmation(
                     &State::default(),
                     &document,
                     within_ms,
@@ -221,7 +221,7 @@ fn arb_command() -> impl Strategy<Value = Command> {
         ),
         arb_rotation_step().prop_map(Command::Authority),
         arb_key_step().prop_map(Command::LeaseKey),
-        proptest::collection::vec(arb_fact(), 0..4).prop_map(Command::Seen),
+        proptest::collection::vec(arb_fact(), 0..4).prop_map(Command::Observed),
         (proptest::collection::vec(place, 0..3), option::of(drain))
             .prop_map(|(places, drain)| Command::Drain { places, drain }),
         amend.prop_map(|(before, after, base, author, unix_ms)| {
@@ -243,8 +243,8 @@ fn arb_command() -> impl Strategy<Value = Command> {
         (arb_operator(), any::<u64>())
             .prop_map(|(operator, unix_ms)| Command::AddOperator { operator, unix_ms }),
         arb_text().prop_map(|which| Command::RevokeOperator { which }),
-        (arb_audit_record(), option::of(arb_text())).prop_map(|(act, name)| Command::Asked {
-            act,
+        (arb_audit_record(), option::of(arb_text())).prop_map(|(act, name)| Command::Audited {
+            record: act,
             command: name.map(|name| Box::new(Command::Remove { name, vacates: true })),
         }),
         arb_text().prop_map(|name| Command::Remove { name, vacates: true }),
@@ -254,11 +254,11 @@ fn arb_command() -> impl Strategy<Value = Command> {
         proptest::collection::vec(change, 0..4).prop_map(Command::Health),
         (arb_text(), arb_socket_addr(), any::<Option<u32>>()).prop_map(
             |(pool, real_server, weight)| {
-                Command::Ratings(vec![DynamicWeight { pool, real_server, weight }])
+                Command::DynamicWeights(vec![DynamicWeight { pool, real_server, weight }])
             }
         ),
         (arb_text(), arb_socket_addr(), any::<u8>()).prop_map(|(pool, real_server, tenths)| {
-            Command::Shares(vec![SlowStartStep { pool, real_server, tenths }])
+            Command::SlowStart(vec![SlowStartStep { pool, real_server, tenths }])
         }),
         proptest::collection::vec(any::<u64>(), 0..4).prop_map(|nodes| {
             let report =
@@ -343,17 +343,17 @@ fn arb_state() -> impl Strategy<Value = State> {
                     what: "failover".into(),
                     request: "x".into(),
                 };
-                apply(&mut state, Command::Asked { act: act.clone(), command: None });
+                apply(&mut state, Command::Audited { record: act.clone(), command: None });
                 let amend = Amend { base, amendment, author, message, unix_ms };
                 // Use a new request ID, because the same ID would be deduplicated.
                 let act = AuditRecord { request: "y".into(), ..act };
-                Command::Asked { act, command: Some(Box::new(Command::Amend(amend))) }
+                Command::Audited { record: act, command: Some(Box::new(Command::Amend(amend))) }
             } else {
                 let expected_revision = None;
                 Command::Apply(Apply { document, expected_revision, author, message, unix_ms })
             };
             let command = match unix_ms {
-                2 => Command::Try(change_awaiting_confirmation(
+                2 => Command::ApplyPending(change_awaiting_confirmation(
                     &state,
                     &unconfirmed_document,
                     300_000,
@@ -377,7 +377,7 @@ fn arb_state() -> impl Strategy<Value = State> {
         let verdict = Verdict::Weight(7);
         let (author, message) = (fault.clone(), fault.clone());
         let weight_override = Override { verdict, author, unix_ms: 7, message, end_ms: Some(9) };
-        apply(&mut state, Command::Override { places, said: Some(weight_override) });
+        apply(&mut state, Command::Override { places, value: Some(weight_override) });
         let ca_with_pin = |number| Authority { pin: [number; 20], certificate: fault.clone() };
         let (current, next, author) = (ca_with_pin(1), ca_with_pin(2), fault.clone());
         let key = KeyName { id: 2, digest: [2; 32] };
@@ -405,7 +405,7 @@ fn arb_state() -> impl Strategy<Value = State> {
             Fact::Ends { node: NodeId(1), end_ms: 9, what: fault.clone() },
             Fact::Differs { node: NodeId(1), what: fault.clone() },
         ]);
-        apply(&mut state, Command::Seen(all_facts.collect()));
+        apply(&mut state, Command::Observed(all_facts.collect()));
         for pool in state.document().pools.clone() {
             let listed = match pool.source {
                 PoolSource::Listed(listed) => listed,

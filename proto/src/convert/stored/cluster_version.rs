@@ -15,14 +15,18 @@ pub(crate) fn decode(snapshot: &Snapshot) -> u32 {
     snapshot.cluster_version.max(if has_deltas { IMPLIED_VERSION } else { FIRST_VERSION })
 }
 
-/// Returns the cluster version of an encoded snapshot if it is above 3, and otherwise 0. It decodes no other field.
+/// Returns the cluster version of an encoded snapshot, without decoding its state.
 #[must_use]
 pub fn snapshot_cluster_version(bytes: &[u8]) -> u32 {
-    VersionField::decode(bytes).map_or(0, |field| field.cluster_version)
+    let VersionFields { amended, cluster_version } =
+        VersionFields::decode(bytes).unwrap_or_default();
+    decode(&Snapshot { amended, cluster_version, ..Snapshot::default() })
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-struct VersionField {
+struct VersionFields {
+    #[prost(bool, tag = "13")]
+    amended: bool,
     #[prost(uint32, tag = "80")]
     cluster_version: u32,
 }

@@ -115,7 +115,7 @@ fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, S
             "UNKNOWN_REVISION",
             vec![("revision", current.to_string()), ("oldest", oldest.to_string())],
         ),
-        CallError::NoTrial | CallError::Rejected(Rejection::NotOnTrial { .. }) => {
+        CallError::NoTrial | CallError::Rejected(Rejection::NotPending { .. }) => {
             ("NOT_ON_TRIAL", vec![])
         }
         CallError::NoQuorum { .. } => ("NO_QUORUM", vec![]),

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use lvsmesh_core::director_ranking::{Fitness, Programs, Score};
 use lvsmesh_core::failover::SetReport;
-use lvsmesh_core::health_probes::HealthView;
+use lvsmesh_core::failover::director_ranking::{Fitness, Programs, Score};
+use lvsmesh_core::health::probes::HealthView;
 use lvsmesh_core::lease::wire::fleet_hash;
 use lvsmesh_core::model::{Document, SetName};
 use lvsmesh_proto::internal::v1::{self as wire, SelfResponse, SetFitness, SetState};

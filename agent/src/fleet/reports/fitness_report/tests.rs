@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use lvsmesh_core::director_ranking::Score;
+use lvsmesh_core::failover::director_ranking::Score;
 use lvsmesh_core::failover::{Inquiry, Question, SetReport, Subject};
 use lvsmesh_core::model::{SetName, Vip};
 use lvsmesh_core::time::Mono;

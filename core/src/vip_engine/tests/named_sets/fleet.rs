@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::super::*;
 use crate::command::{Apply, Candidate, Command};
-use crate::director_ranking::Programs;
+use crate::failover::director_ranking::Programs;
 use crate::failover::{Controller, FleetView, Local, NodeView, TICK};
 use crate::failover::{SetConfig, SetReport};
 use crate::model::{Document, Role, SetName};

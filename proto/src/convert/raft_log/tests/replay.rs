@@ -1,7 +1,7 @@
 //! Replays logs that mix every kind of entry. They use few pools, real servers and nodes, so that entries interact.
 
 use lvsmesh_core::command::{Announcement, Export, LocalChange, Merge, Route, RouteReport};
-use lvsmesh_core::fleet_id::FleetId;
+use lvsmesh_core::fleet::fleet_id::FleetId;
 use lvsmesh_core::model::TlsFiles;
 use lvsmesh_core::model::WebhookFormat;
 use std::collections::BTreeSet;
@@ -132,12 +132,15 @@ impl Step {
             Self::Amend(document) => Command::Amend(
                 change_awaiting_confirmation(state, &document, 0, String::new()).amend,
             ),
-            Self::Try(document) => {
-                Command::Try(change_awaiting_confirmation(state, &document, 1000, "s0".into()))
-            }
-            Self::Trial(fate) => Command::Trial { revision: state.revision(), fate },
+            Self::Try(document) => Command::ApplyPending(change_awaiting_confirmation(
+                state,
+                &document,
+                1000,
+                "s0".into(),
+            )),
+            Self::Trial(update) => Command::Confirmation { revision: state.revision(), update },
             Self::Audited(act, step) => {
-                Command::Asked { act, command: Some(Box::new(step.into_command(state))) }
+                Command::Audited { record: act, command: Some(Box::new(step.into_command(state))) }
             }
         }
     }
@@ -208,12 +211,12 @@ fn real_server_commands() -> Vec<BoxedStrategy<Command>> {
             .boxed(),
         arb_targets().prop_map(|places| Command::Rebooted { places }).boxed(),
         (whole_address, option::weighted(0.8, arb_override))
-            .prop_map(|(places, arb_override)| Command::Override { places, said: arb_override })
+            .prop_map(|(places, arb_override)| Command::Override { places, value: arb_override })
             .boxed(),
         (0..3_u64).prop_map(|unix_ms| Command::EndOverrides { unix_ms }).boxed(),
         (arb_pool_member(), 0..12_u8)
             .prop_map(|((pool, real_server), tenths)| {
-                Command::Shares(vec![SlowStartStep { pool, real_server, tenths }])
+                Command::SlowStart(vec![SlowStartStep { pool, real_server, tenths }])
             })
             .boxed(),
         (arb_pool_member(), option::weighted(0.8, Just("refused".into())))
@@ -223,7 +226,7 @@ fn real_server_commands() -> Vec<BoxedStrategy<Command>> {
             .boxed(),
         (arb_pool_member(), option::of(0..4_u32))
             .prop_map(|((pool, real_server), weight)| {
-                Command::Ratings(vec![DynamicWeight { pool, real_server, weight }])
+                Command::DynamicWeights(vec![DynamicWeight { pool, real_server, weight }])
             })
             .boxed(),
         (arb_pool_member(), arb_source_status(), arb_servers())
@@ -307,7 +310,7 @@ fn fleet_commands() -> Vec<BoxedStrategy<Command>> {
         arb_document().prop_map(move |document| Command::Apply(apply(document))).boxed(),
         ready().prop_map(Command::Ready).boxed(),
         vec(ready(), 0..3).prop_map(Command::Reports).boxed(),
-        vec(facts, 0..3).prop_map(Command::Seen).boxed(),
+        vec(facts, 0..3).prop_map(Command::Observed).boxed(),
         select(rotation_steps).prop_map(Command::Authority).boxed(),
         select(key_steps).prop_map(Command::LeaseKey).boxed(),
         arb_token()
@@ -354,8 +357,8 @@ const fn command_kind_index(command: &Command) -> usize {
         Command::Ready(_) => 7,
         Command::Reports(_) => 8,
         Command::Health(_) => 9,
-        Command::Shares(_) => 10,
-        Command::Ratings(_) => 11,
+        Command::SlowStart(_) => 10,
+        Command::DynamicWeights(_) => 11,
         Command::Discovered(_) => 12,
         Command::Drain { .. } => 13,
         Command::Rebooted { .. } => 14,
@@ -365,10 +368,10 @@ const fn command_kind_index(command: &Command) -> usize {
         Command::LeaseKey(_) => 18,
         Command::AddOperator { .. } => 19,
         Command::RevokeOperator { .. } => 20,
-        Command::Try(_) => 21,
-        Command::Trial { .. } => 22,
-        Command::Seen(_) => 23,
-        Command::Asked { .. } => 24,
+        Command::ApplyPending(_) => 21,
+        Command::Confirmation { .. } => 22,
+        Command::Observed(_) => 23,
+        Command::Audited { .. } => 24,
         Command::Routes { .. } => 25,
         Command::DrainDirector { .. } => 26,
         Command::SetFleetId(_) => 27,
@@ -427,7 +430,7 @@ fn state_with_node_removed_during_slow_start() -> State {
         Command::Health(vec![HealthChange { pool, real_server, fault: Some("refused".into()) }]),
         Command::Override {
             places: vec![Place::all_ports(real_server_at(3).address)],
-            said: Some(up),
+            value: Some(up),
         },
     ] {
         state.apply(state.applied() + 1, command);
@@ -443,7 +446,7 @@ fn stale_slow_start_in_previous_release_snapshot_is_dropped() {
     let mut snapshot = internal::Snapshot::decode(&*encode_snapshot(&state)).unwrap();
     let share =
         SlowStartStep { pool: "a".into(), real_server: real_server_at(3).socket_addr(), tenths: 1 };
-    snapshot.shares = vec![(&share).into()];
+    snapshot.slow_starts = vec![(&share).into()];
     assert_eq!(decode_snapshot(&snapshot.encode_to_vec()), Ok(state));
 }
 
@@ -460,7 +463,7 @@ fn state_hash_differs_only_for_changed_part_and_not_for_event_text() {
             .map(|((name, _), _)| name)
             .collect::<Vec<_>>()
     };
-    assert_eq!(differing_parts(|it| it.left.clear()), ["removed real servers"]);
+    assert_eq!(differing_parts(|it| it.removed_addresses.clear()), ["removed real servers"]);
     assert_eq!(differing_parts(|it| it.health.clear()), ["health"]);
     assert_eq!(differing_parts(|it| it.events[0].reason = "in other words".into()), [""; 0]);
 }
@@ -481,7 +484,7 @@ fn fault_and_event_text_of_feature_level_3_decodes_to_typed_fields() {
     let mut snapshot = internal::Snapshot::decode(&*encode_snapshot(&three_node_fleet(3))).unwrap();
     let (kind, reason) = ("drained".into(), "drained by operator/ada: kernel: 6.1".into());
     snapshot.events = vec![crate::v1::Event { number: 1, kind, reason, ..Default::default() }];
-    snapshot.known = Some(internal::Known { last: 1, ..Default::default() });
+    snapshot.reported = Some(internal::ReportedState { last: 1, ..Default::default() });
     let state = decode_snapshot(&snapshot.encode_to_vec()).unwrap();
     let event = state.events().all().next().unwrap();
     assert_eq!((&*event.author, &*event.message), ("operator/ada", "kernel: 6.1"));

@@ -1,0 +1,6 @@
+//! Who may call what, and the credentials that the fleet issues.
+
+pub(crate) mod authorization;
+pub(crate) mod ca;
+pub(crate) mod operator_certificates;
+pub(crate) mod tokens;

@@ -1,0 +1,64 @@
+//! Collects what the preview of a change needs from the directors' status responses.
+
+use std::collections::BTreeSet;
+
+use lvsmesh_core::change::preview::LiveDirectors;
+use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
+use lvsmesh_core::health::service_health::{Facts, Reason};
+use lvsmesh_core::model::{NodeId, SetName, Vip};
+use lvsmesh_core::state::State;
+
+use crate::fleet::reports::node_status::{
+    NodeResponses, reported_set_holder, successful_responses,
+};
+use crate::fleet::sets::set_holders::{has_group, is_left_to_other_router};
+
+pub(crate) fn live_directors(
+    state: &State,
+    voters: &BTreeSet<NodeId>,
+    responses: &NodeResponses,
+) -> LiveDirectors {
+    let mut directors = LiveDirectors::default();
+    let mut unclaimable = Vec::new();
+    for (id, response) in successful_responses(responses).filter(|(id, _)| voters.contains(id)) {
+        let names: BTreeSet<String> = response.interfaces.iter().cloned().collect();
+        directors.interfaces.insert(id, Some(names).filter(|names| !names.is_empty()));
+        directors
+            .own_interfaces
+            .insert(id, response.own_interfaces.iter().map(Into::into).collect());
+        let fitness = Fitness::from(response);
+        directors.tracked.insert((SetName::DEFAULT, id), fitness.programs);
+        for (set, reported) in &response.sets {
+            let programs = match (&reported.failure, &reported.tracking) {
+                (Some(reason), _) => Programs::Fail(reason.clone()),
+                (None, Some(tracking)) if !tracking.starting => Programs::Pass,
+                (None, _) => Programs::Unknown,
+            };
+            directors.tracked.insert((SetName::new(set), id), programs);
+        }
+        unclaimable.push(fitness.unclaimable);
+    }
+    for set in state.document().named_sets().chain([&SetName::DEFAULT]) {
+        directors
+            .holders
+            .extend(reported_set_holder(responses, set).map(|(id, _)| (set.clone(), id)));
+    }
+
+    // A group that only lacks a holder at this moment counts as served, because a failover may be under way.
+    let recorded = Facts::recorded(state);
+    let is_unserved = |vip: &&Vip| {
+        if vip.is_routed() {
+            return recorded.of_group(&vip.name) == Some(Reason::NotAnnounced);
+        }
+        let is_unclaimable =
+            !unclaimable.is_empty() && unclaimable.iter().all(|it| it.contains_key(&vip.name));
+        let is_claimed = || {
+            successful_responses(responses)
+                .any(|(_, it)| it.claimed_groups.contains(&vip.name) && has_group(it, vip))
+        };
+        (is_unclaimable || is_left_to_other_router(vip, responses)) && !is_claimed()
+    };
+    directors.unserved_groups =
+        state.document().vips.iter().filter(is_unserved).map(|it| it.name.clone()).collect();
+    directors
+}

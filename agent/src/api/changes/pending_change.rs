@@ -1,0 +1,73 @@
+//! Proposes changes that await confirmation.
+
+use lvsmesh_core::change::auto_rollback::healthy_services_and_groups;
+use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection, UnconfirmedChange};
+use lvsmesh_core::model::DocumentDelta;
+
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::local::local_service_health::Observer;
+
+/// Maximum attempts to propose a change when concurrent changes keep making its base revision stale.
+const MAX_ATTEMPTS: u32 = 5;
+
+/// Handles for committing a document and assessing service health for its automatic rollback.
+#[derive(Clone, Debug)]
+pub(crate) struct ChangeHandles {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) observer: Observer,
+}
+
+/// Proposes a change that awaits confirmation, as a delta against the current document.
+pub(crate) async fn propose_tentative_change(
+    changes: &ChangeHandles,
+    context: &CallContext,
+    request_id: &str,
+    apply: Apply,
+    within_ms: u64,
+) -> Result<Outcome, CallError> {
+    let mut attempt = 1;
+    loop {
+        // Confirm leadership, so that the state includes everything committed before this request.
+        changes.fleet.leader.confirm().await?;
+        let state = changes.fleet.applied_state();
+        if let Some(outcome) = state.idempotency_cache().get(&context.author, request_id) {
+            return Ok(outcome);
+        }
+        let (base, document) = (state.revision(), state.declared_document());
+        let expected = apply.expected_revision.filter(|expected| *expected != base);
+        if let Some(expected) = expected.filter(|_| apply.document != **document) {
+            let since = state.history().summaries().filter(|summary| summary.revision > expected);
+            let since = since.cloned().collect();
+            return Err(Rejection::Stale { expected, actual: base, since }.into());
+        }
+        let amend = Amend {
+            base,
+            amendment: DocumentDelta::between(document, &apply.document),
+            author: apply.author.clone(),
+            message: apply.message.clone(),
+            unix_ms: apply.unix_ms,
+        };
+        let change = UnconfirmedChange {
+            amend,
+            within_ms,
+            healthy_before: healthy_services_and_groups(
+                &state,
+                &changes.observer.verdict_facts(&state),
+            ),
+        };
+        match changes
+            .fleet
+            .propose_idempotent(context, request_id, String::new(), Command::ApplyPending(change))
+            .await
+        {
+            Err(CallError::Rejected(Rejection::Stale { .. }))
+                if apply.expected_revision.is_none() && attempt < MAX_ATTEMPTS =>
+            {
+                attempt += 1;
+            }
+            outcome => return outcome,
+        }
+    }
+}

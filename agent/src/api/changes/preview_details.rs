@@ -1,0 +1,117 @@
+//! Reads what the preview of some changes needs from the directors besides their status: listening sockets, open
+//! connections, and the tracked items of failover sets that they may not hold yet.
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
+
+use futures_util::future::join_all;
+use lvsmesh_core::change::preview::{LiveDirectors, NeededDetails, OpenConnections, Usage};
+use lvsmesh_core::failover::director_ranking::Programs;
+use lvsmesh_core::model::{Member, Protocol, SetName, Vip};
+use lvsmesh_core::state::State;
+use lvsmesh_kernel::ipvs::Ipvs;
+use lvsmesh_kernel::socket_listing::listening;
+use lvsmesh_proto::internal::v1::{self as wire, PreviewDetailsRequest, PreviewDetailsResponse};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::fleet::handle::FleetHandle;
+
+/// Adds the `needed` details to `directors`. Those of a director that is slow or too old stay unknown.
+pub(crate) async fn collect(
+    fleet: &FleetHandle,
+    state: &State,
+    needed: &NeededDetails,
+    directors: &mut LiveDirectors,
+) {
+    let mut queries = Vec::new();
+    for member in directors.interfaces.keys().filter_map(|id| state.member(*id)) {
+        let is_holder = directors.holders.values().any(|id| *id == member.id);
+        let request = PreviewDetailsRequest {
+            listeners: needed.listeners && is_holder,
+            connections: needed.connections && is_holder,
+            tracked_sets: needed.tracked_sets.iter().map(ToString::to_string).collect(),
+        };
+        if request != PreviewDetailsRequest::default() {
+            queries.push(async move { Some((member.id, query(fleet, member, request).await?)) });
+        }
+    }
+    for (id, response) in join_all(queries).await.into_iter().flatten() {
+        let PreviewDetailsResponse { tcp_listeners, udp_listeners, connections, tracked } =
+            response;
+        for (set, failure) in tracked {
+            let result = if failure.is_empty() { Programs::Pass } else { Programs::Fail(failure) };
+            directors.tracked.insert((SetName::new(&set), id), result);
+        }
+        let mut usage = Usage::default();
+        for (protocol, sockets) in [(Protocol::Tcp, tcp_listeners), (Protocol::Udp, udp_listeners)]
+        {
+            usage
+                .listeners
+                .extend(sockets.iter().filter_map(|it| Some((protocol, it.parse().ok()?))));
+        }
+        for (service, wire::OpenConnections { active, inactive }) in connections {
+            usage.connections.insert(service, OpenConnections { active, inactive });
+        }
+        directors.usage.insert(id, usage);
+    }
+}
+
+async fn query(
+    fleet: &FleetHandle,
+    member: &Member,
+    request: PreviewDetailsRequest,
+) -> Option<PreviewDetailsResponse> {
+    let response = async {
+        if member.id == fleet.identity.id {
+            return Some(read(fleet, request).await);
+        }
+        Some(fleet.channels.peer_client(member).preview_details(request).await.ok()?.into_inner())
+    };
+    timeout(fleet.timeouts.answer, response).await.ok()?
+}
+
+/// Returns this machine's details. What cannot be read is left out.
+pub(crate) async fn read(
+    fleet: &FleetHandle,
+    request: PreviewDetailsRequest,
+) -> PreviewDetailsResponse {
+    let mut response = PreviewDetailsResponse::default();
+    for set in request.tracked_sets {
+        let failure = match fleet.local.tracked_result(&SetName::new(&set)) {
+            Programs::Pass => String::new(),
+            Programs::Fail(reason) => reason,
+            Programs::Unknown => continue,
+        };
+        response.tracked.insert(set, failure);
+    }
+    if request.listeners {
+        let state = fleet.applied_state();
+        let vips: BTreeSet<IpAddr> = state.document().held().flat_map(Vip::served).collect();
+        let list = move |is_tcp| {
+            let is_for_vip = |address: IpAddr| address.is_unspecified() || vips.contains(&address);
+            let sockets = listening(is_tcp).into_iter().flatten();
+            sockets
+                .filter(|it| is_for_vip(it.ip().to_canonical()))
+                .map(|it| it.to_string())
+                .collect()
+        };
+        let lists = spawn_blocking(move || (list(true), list(false))).await;
+        (response.tcp_listeners, response.udp_listeners) = lists.unwrap_or_default();
+    }
+    if request.connections {
+        response.connections = count_connections().await.unwrap_or_default();
+    }
+    response
+}
+
+async fn count_connections() -> Option<HashMap<String, wire::OpenConnections>> {
+    let listing = Ipvs::open().await.ok()?.list().await.ok()?;
+    let mut by_service: HashMap<String, wire::OpenConnections> = HashMap::new();
+    for ((service, _), counters) in listing.counters {
+        let sum = by_service.entry(service.to_string()).or_default();
+        sum.active += u64::from(counters.active);
+        sum.inactive += u64::from(counters.inactive);
+    }
+    Some(by_service)
+}

@@ -1,0 +1,123 @@
+//! Admits a joining machine on the leader, with or without a token, and guards the members with its name or address.
+
+use std::net::IpAddr;
+use std::time::Instant;
+
+use lvsmesh_core::command::{Candidate, Command, Outcome};
+use lvsmesh_core::fleet::membership::{JoinMode, may_replace};
+use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::pki::join_tokens::Token;
+
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::membership::join_tracker::JoinTracker;
+use crate::fleet::membership::removal_detection::query_incarnation;
+
+/// An authenticated request to join.
+pub(crate) struct Admission<'a> {
+    pub(crate) candidate: &'a Candidate,
+    pub(crate) mode: JoinMode,
+    pub(crate) token: Option<&'a Token>,
+    /// Source address of the request, if known.
+    pub(crate) from: Option<IpAddr>,
+}
+
+/// Converts the flags of a join request.
+pub(crate) const fn join_mode(automatic: bool, replace: bool) -> JoinMode {
+    match (automatic, replace) {
+        (true, _) => JoinMode::Automatic,
+        (false, false) => JoinMode::Command,
+        (false, true) => JoinMode::Replace,
+    }
+}
+
+impl Admission<'_> {
+    /// Commits `command`, which admits the candidate, and returns the new node's ID. The replacement of a member is
+    /// checked first, recorded in the audit log, and returned as a warning.
+    pub(crate) async fn commit(
+        &self,
+        fleet: &FleetHandle,
+        joins: &JoinTracker,
+        command: Command,
+    ) -> Result<(NodeId, Option<String>), CallError> {
+        let Candidate { name, grpc, .. } = self.candidate;
+        let _name_lock = joins.lock_name(name).await;
+        self.check_address(fleet).await?;
+        let replaced = fleet.applied_state().member_by_name(name).cloned();
+        let warning = replaced.as_ref().map(|Member { id, grpc, .. }| {
+            format!("this machine has replaced node {name} (ID {id}, {grpc})")
+        });
+        let outcome = match replaced {
+            None => fleet.leader.propose(command).await?,
+            Some(member) => {
+                self.check_replacement(fleet, &member)
+                    .await
+                    .inspect_err(|_| joins.record_refusal(name, *grpc, Instant::now()))?;
+                let context = CallContext { from: self.from, ..CallContext::for_node(name) };
+                fleet.propose_audited(&context, self.describe_replacement(&member), command).await?
+            }
+        };
+        let Outcome::Admitted { id } = outcome else {
+            return Err(CallError::unexpected_outcome(&outcome));
+        };
+        // The next join under this name must see the new member.
+        let mut state = fleet.raft.state.clone();
+        let is_applied = state.wait_for(|applied| applied.state.next_id() > id).await.is_ok();
+        if is_applied { Ok((id, warning)) } else { Err(CallError::Stopping) }
+    }
+
+    /// Rejects the address of another running member, which a clone has in its `agent.toml`.
+    async fn check_address(&self, fleet: &FleetHandle) -> Result<(), CallError> {
+        let (state, Candidate { name, grpc, .. }) = (fleet.applied_state(), self.candidate);
+        let owners: Vec<&Member> =
+            state.members().filter(|it| it.grpc == *grpc && it.name != *name).collect();
+        for owner in owners {
+            if is_running(fleet, owner).await {
+                return Err(CallError::AddressTaken { name: owner.name.clone(), address: *grpc });
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_replacement(
+        &self,
+        fleet: &FleetHandle,
+        member: &Member,
+    ) -> Result<(), CallError> {
+        ensure_not_running(fleet, member).await?;
+        match may_replace(member, self.candidate, self.mode, self.token) {
+            true => Ok(()),
+            false => Err(CallError::ReplacementRefused {
+                name: member.name.clone(),
+                address: member.grpc,
+            }),
+        }
+    }
+
+    fn describe_replacement(&self, Member { id, name, grpc, .. }: &Member) -> String {
+        let token = self
+            .token
+            .map(|token| format!(", with token {} of {}", token.id, token.author))
+            .unwrap_or_default();
+        format!("join {name}: {} replaces node {id} at {grpc}{token}", self.candidate.grpc)
+    }
+}
+
+/// Rejects a join under the name of a running member, which is more likely a duplicate host name than a wiped disk.
+pub(crate) async fn ensure_not_running(
+    fleet: &FleetHandle,
+    member: &Member,
+) -> Result<(), CallError> {
+    match is_running(fleet, member).await {
+        true => Err(CallError::NameTaken { name: member.name.clone(), address: member.grpc }),
+        false => Ok(()),
+    }
+}
+
+async fn is_running(fleet: &FleetHandle, member: &Member) -> bool {
+    member.id == fleet.identity.id
+        || query_incarnation(fleet.channels.peer_client(member), member, fleet.timeouts.answer)
+            .await
+            .is_some()
+}

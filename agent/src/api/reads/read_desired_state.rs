@@ -1,0 +1,114 @@
+//! Reads of the desired state. They go to the leader, even if it does not hold the VIPs, and fall back to this node's
+//! applied state.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lvsmesh_core::state::State;
+use lvsmesh_proto::v1;
+use tokio::time::Instant;
+use tonic::{Response, Status};
+
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
+use crate::fleet::handle::FleetHandle;
+use crate::transport::channels::Channels;
+
+/// Time to wait for the leader before falling back to this node's applied state.
+const LEADER_READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Reads the latest state from the leader or, without a quorum, this node's applied state. Returns the result and
+/// whether it may be stale.
+pub(crate) async fn read_from_leader_or_local<T, R>(
+    fleet: &FleetHandle,
+    mut context: CallContext,
+    read_local: impl Fn(&State) -> Result<T, CallError>,
+    read_remote: impl Fn(Channels, SocketAddr, CallContext) -> R,
+) -> Result<(T, bool), CallError>
+where
+    R: Future<Output = Result<T, Status>>,
+{
+    context.deadline = context.deadline.min(Instant::now() + LEADER_READ_TIMEOUT);
+    let response = fleet
+        .leader
+        .call(
+            &context,
+            || async {
+                let has_valid_lease = fleet.begin_lease_read();
+                let response = read_local(&fleet.applied_state())?;
+                // Check after reading, because a leader that has since lost its lease may have read a stale state.
+                if has_valid_lease() {
+                    return Ok(response);
+                }
+                // There is no lease if no node holds the VIPs, so have a majority confirm the leadership instead.
+                fleet.leader.confirm().await?;
+                read_local(&fleet.applied_state())
+            },
+            |channels, address| read_remote(channels, address, context.clone()),
+        )
+        .await;
+    match response {
+        Err(CallError::NoQuorum { .. } | CallError::Unconfirmed { .. }) => {
+            read_local(&fleet.applied_state()).map(|response| (response, true))
+        }
+        other => other.map(|response| (response, false)),
+    }
+}
+
+/// Returns the document of a revision, or the current one for 0.
+pub(crate) fn get_document(state: &State, revision: u64) -> Result<v1::GetResponse, CallError> {
+    let current = state.revision();
+    let requested = if revision == 0 { current } else { revision };
+    let document = if requested == current {
+        Arc::clone(state.declared_document())
+    } else {
+        let stored = state.get_revision(requested).ok_or_else(|| CallError::UnknownRevision {
+            revision,
+            current,
+            oldest: state.history().summaries().next().map_or(0, |oldest| oldest.revision),
+        })?;
+        stored.document
+    };
+    let notes =
+        if requested == current { describe_drains_and_overrides(state) } else { Vec::new() };
+    let document = Some((&*document).into());
+    Ok(v1::GetResponse { revision: requested, document, stale: false, standing: notes })
+}
+
+/// Returns one line for each active drain and override.
+fn describe_drains_and_overrides(state: &State) -> Vec<String> {
+    let drains = state.drains().map(|(place, drain)| {
+        let service_suffix = place.service.iter().map(|service| format!(" of service {service}"));
+        let service_suffix: String = service_suffix.collect();
+        format!("{}{service_suffix}: {drain}", place.real_server())
+    });
+    let overrides = state.overrides().map(|(place, entry)| format!("{place}: {entry}"));
+    drains.chain(overrides).collect()
+}
+
+/// Reads the newest `limit` revisions and audit records, or all for 0.
+pub(crate) async fn read_history(
+    fleet: &FleetHandle,
+    context: CallContext,
+    limit: u32,
+) -> Result<v1::HistoryResponse, CallError> {
+    let (response, stale) = read_from_leader_or_local(
+        fleet,
+        context,
+        |state| Ok(list_revisions(state, limit)),
+        async |channels, address, context| {
+            let request = context.request(v1::HistoryRequest { limit });
+            channels.control_client(address).history(request).await.map(Response::into_inner)
+        },
+    )
+    .await?;
+    Ok(v1::HistoryResponse { stale: stale || response.stale, ..response })
+}
+
+fn list_revisions(state: &State, limit: u32) -> v1::HistoryResponse {
+    let limit = if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
+    let revisions = state.history().summaries().rev().take(limit).map(Into::into).collect();
+    let audit_records = state.audit_log().all().rev().take(limit).map(Into::into).collect();
+    v1::HistoryResponse { revisions, stale: false, acts: audit_records }
+}

@@ -1,0 +1,555 @@
+//! The `Peer` gRPC service, which agents call on each other.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use futures_util::StreamExt;
+use lvsmesh_core::command::{Candidate, Command, Readiness};
+use lvsmesh_core::error_chain::chain;
+use lvsmesh_core::failover::failback::SAMPLE;
+use lvsmesh_core::fleet::peer_identity::{Claim, Identified};
+use lvsmesh_core::model::{NodeId, SetName};
+use lvsmesh_proto::internal::v1::peer_server::Peer;
+use lvsmesh_proto::internal::v1::{self as wire, JoinRequest, JoinResponse, Verdict};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::handler_state::Handles;
+use super::service_macro::{ResponseStream, implement_service};
+use crate::api::access::ca;
+use crate::api::changes::{change_trace, dry_run, preview_details, try_change};
+use crate::api::members::admission::{Admission, join_mode};
+use crate::api::members::enrolment;
+use crate::api::members::real_server_readiness::ReadinessBatcher;
+use crate::controllers::{
+    failback, hash_scheduler_sync, local_journal_commit, routing_rollback, sole_voter_consent,
+};
+use crate::doctor::state_consistency;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::director_heartbeat;
+use crate::fleet::calls::leader_forwarding::CallContext;
+use crate::fleet::calls::peer_authentication::{Judgement, check_sender};
+use crate::fleet::membership::removal_detection::NonMemberKind;
+use crate::fleet::reports::status_reports;
+use crate::health::probe_server;
+use crate::raft::node::has_leader_message;
+use crate::status::ipvs_table::map_kernel_error;
+use crate::status::watch::wait_for_access_loss;
+use crate::tls::peer_identity::Caller;
+
+/// Implements the `Peer` gRPC service.
+#[derive(Clone, Debug)]
+pub(crate) struct PeerService {
+    handles: Handles,
+    readiness_batcher: ReadinessBatcher,
+}
+
+impl PeerService {
+    #[must_use]
+    pub(crate) fn new(handles: Handles) -> Self {
+        Self { handles, readiness_batcher: ReadinessBatcher::default() }
+    }
+
+    async fn admit_node(&self, request: Request<JoinRequest>) -> Result<JoinResponse, CallError> {
+        let caller = request.extensions().get::<Caller>().cloned();
+        // Not safe to retry: a second admission would assign another ID, leaving the first as a voter that never
+        // starts.
+        let context = CallContext::for_non_idempotent_call(&request);
+        let message = request.into_inner();
+        let candidate = Candidate::try_from(&message.candidate.clone().unwrap_or_default())
+            .map_err(|error| CallError::Field { field: "candidate", reason: chain(&error) })?;
+        if self.handles.pki.keys.is_some() {
+            return Err(CallError::NeedsToken);
+        }
+        match &caller {
+            Some(Caller::Certified(peer)) if !context.forwarded && peer.name != candidate.name => {
+                return Err(CallError::Field {
+                    field: "candidate.name",
+                    reason: format!(
+                        "node name `{}` does not match the client certificate of {peer}",
+                        candidate.name
+                    ),
+                });
+            }
+            Some(Caller::Unverified) | None => tracing::warn!(
+                name = candidate.name,
+                "a node is joining without TLS: the lease key is sent to it unencrypted"
+            ),
+            Some(Caller::Certified(_) | Caller::Local(_) | Caller::Stranger) => {}
+        }
+        self.handles
+            .fleet
+            .leader
+            .call(
+                &context,
+                || self.admit_on_leader(&candidate, &message, context.from),
+                async |channels, address| {
+                    channels
+                        .peer_client(address)
+                        .join(context.request(message.clone()))
+                        .await
+                        .map(Response::into_inner)
+                },
+            )
+            .await
+    }
+
+    /// Delivers a batch of Raft messages if it is addressed to this node and its sender is a member.
+    async fn receive_raft_batch(
+        &self,
+        claim: &Claim,
+        batch: &wire::RaftBatch,
+    ) -> Result<(), CallError> {
+        let identity = &self.handles.fleet.identity;
+        if batch.fleet != identity.fleet {
+            return Err(CallError::Field {
+                field: "fleet",
+                reason: format!(
+                    "wrong fleet `{}`: this agent is in fleet `{}`",
+                    batch.fleet, identity.fleet
+                ),
+            });
+        }
+        if batch.to != identity.id.0 {
+            return Err(CallError::Field {
+                field: "to",
+                reason: format!("wrong node ID {}: this is node {}", batch.to, identity.id),
+            });
+        }
+        let (from, view) = (NodeId(batch.from), self.handles.fleet.authenticator().fleet_view());
+        let claim = Claim { node: Some(from), epoch: Some(batch.epoch), ..claim.clone() };
+        match self
+            .handles
+            .fleet
+            .check_peer_membership(&view, &self.handles.clone_detector, &claim, batch.incarnation)
+            .await?
+        {
+            Judgement::Member => {}
+            Judgement::Outcast(non_member) | Judgement::Mine(non_member) => {
+                return Err(CallError::NoMember(non_member));
+            }
+        }
+        if !view.may_lead(view.identify(&claim)?) && has_leader_message(&batch.messages) {
+            return Err(CallError::NotDirector {
+                action: "act as the Raft leader without a vote".to_owned(),
+            });
+        }
+        self.handles.fleet.raft.record_peer_address(from, &batch.address);
+        self.handles
+            .fleet
+            .raft
+            .deliver(from, &batch.messages)
+            .map_err(|error| CallError::Field { field: "messages", reason: chain(&error) })
+    }
+
+    async fn admit_on_leader(
+        &self,
+        candidate: &Candidate,
+        message: &JoinRequest,
+        from: Option<IpAddr>,
+    ) -> Result<JoinResponse, CallError> {
+        let (Handles { fleet, joins, .. }, name) = (&self.handles, &candidate.name);
+        let _version_lock = fleet.check_joiner_feature_level(name, message.level).await?;
+        enrolment::ensure_document_allows(
+            self.handles.fleet.applied_state().document(),
+            candidate,
+        )?;
+        let mode = join_mode(message.automatic, message.replace);
+        let admission = Admission { candidate, mode, token: None, from };
+        let (id, warning) =
+            admission.commit(fleet, joins, Command::Admit(candidate.clone())).await?;
+        tracing::info!(%name, %id, "node admitted");
+        let mut joined = self.handles.pki.build_join_response(id).await?;
+        joined.warnings.extend(warning);
+        Ok(joined)
+    }
+}
+
+/// Returns the connection digests of a `Compare` request. Rejects more digests than an agent ever samples.
+fn parse_connection_digests(request: &wire::CompareRequest) -> Result<BTreeSet<u64>, CallError> {
+    let count = request.digests.len();
+    if count > SAMPLE {
+        let reason = format!("{count} connection digests exceed the limit of {SAMPLE}");
+        return Err(CallError::Field { field: "digests", reason });
+    }
+    Ok(request.digests.iter().copied().collect())
+}
+
+implement_service!(
+    /// The calls between agents.
+    impl Peer for PeerService {
+        type WatchSelfStream = ResponseStream<wire::SelfResponse>;
+
+        async fn raft(
+            &self,
+            request: Request<Streaming<wire::RaftBatch>>,
+        ) -> Result<Response<wire::RaftClosed>, Status> {
+            let claim = request.extensions().get::<Claim>().cloned().unwrap_or_default();
+            let mut batches =
+                std::pin::pin!(request.into_inner().take_until(self.handles.shutdown.cancelled()));
+            while let Some(batch) = batches.next().await {
+                let batch = batch?;
+                self.receive_raft_batch(&claim, &batch).await?;
+            }
+            Ok(Response::new(wire::RaftClosed {}))
+        }
+
+        async fn join(
+            &self,
+            request: Request<JoinRequest>,
+        ) -> Result<Response<JoinResponse>, Status> {
+            Ok(Response::new(self.admit_node(request).await?))
+        }
+
+        async fn report(
+            &self,
+            request: Request<wire::ReportRequest>,
+        ) -> Result<Response<wire::ReportResponse>, Status> {
+            let context = CallContext::for_idempotent_call(&request);
+            let readiness =
+                Readiness::from(request.get_ref().readiness.clone().unwrap_or_default());
+            if !(context.forwarded
+                && request.extensions().get::<Identified>().is_some_and(|it| it.is_director()))
+            {
+                check_sender(&request, readiness.node.0)?;
+            }
+            let message = request.into_inner();
+            self.handles
+                .fleet
+                .leader
+                .call(
+                    &context,
+                    || self.readiness_batcher.submit(&self.handles.fleet, readiness.clone()),
+                    async |channels, address| {
+                        channels
+                            .peer_client(address)
+                            .report(context.request(message.clone()))
+                            .await
+                            .map(drop)
+                    },
+                )
+                .await?;
+            Ok(Response::new(wire::ReportResponse {}))
+        }
+
+        async fn self_(
+            &self,
+            _: Request<wire::SelfRequest>,
+        ) -> Result<Response<wire::SelfResponse>, Status> {
+            Ok(Response::new(self.handles.fleet.local.status()))
+        }
+
+        async fn last_checks(
+            &self,
+            request: Request<wire::LastChecksRequest>,
+        ) -> Result<Response<wire::LastChecksResponse>, Status> {
+            Ok(Response::new(self.handles.ui.last_checks.read(request.into_inner()).await))
+        }
+
+        async fn hash_state(
+            &self,
+            request: Request<wire::HashStateRequest>,
+        ) -> Result<Response<wire::HashStateResponse>, Status> {
+            Ok(Response::new(
+                state_consistency::handle_hash_request(&self.handles.fleet, request.into_inner())
+                    .await,
+            ))
+        }
+
+        async fn greet(
+            &self,
+            request: Request<wire::GreetRequest>,
+        ) -> Result<Response<wire::GreetResponse>, Status> {
+            let claim = request.extensions().get::<Claim>().cloned().unwrap_or_default();
+            let wire::GreetRequest { fleet, id, incarnation, epoch } = request.into_inner();
+            let own_fleet = &self.handles.fleet.identity.fleet;
+            if fleet != *own_fleet {
+                let reason = format!("wrong fleet `{fleet}`: this agent is in fleet `{own_fleet}`");
+                return Err(CallError::Field { field: "fleet", reason }.into());
+            }
+            let claim = Claim { node: Some(NodeId(id)), epoch: Some(epoch), ..claim };
+            let view = self.handles.fleet.authenticator().fleet_view();
+            let judgement = self
+                .handles
+                .fleet
+                .check_peer_membership(&view, &self.handles.clone_detector, &claim, incarnation)
+                .await;
+            let (verdict, reason) = match judgement.map_err(CallError::from)? {
+                Judgement::Member => (Verdict::Member, String::new()),
+                Judgement::Mine(non_member) => (Verdict::Unspecified, non_member.reason),
+                Judgement::Outcast(non_member) => {
+                    let verdict = match non_member.kind {
+                        NonMemberKind::Removed => Verdict::Removed,
+                        NonMemberKind::Copy => Verdict::Copy,
+                        NonMemberKind::Superseded => Verdict::Superseded,
+                    };
+                    (verdict, non_member.reason)
+                }
+            };
+            Ok(Response::new(wire::GreetResponse { verdict: verdict.into(), reason }))
+        }
+
+        async fn merge(
+            &self,
+            request: Request<wire::MergeRequest>,
+        ) -> Result<Response<wire::MergeResponse>, Status> {
+            check_sender(&request, request.get_ref().from)?;
+            local_journal_commit::handle_merge_request(&self.handles.fleet, request.get_ref())
+                .await?;
+            Ok(Response::new(wire::MergeResponse {}))
+        }
+
+        async fn resign(
+            &self,
+            request: Request<wire::ResignRequest>,
+        ) -> Result<Response<wire::ResignResponse>, Status> {
+            check_sender(&request, request.get_ref().id)?;
+            let deadline = CallContext::for_idempotent_call(&request).deadline;
+            self.handles
+                .fleet
+                .handle_shutdown_notice(
+                    &self.handles.voter_shutdown_notices,
+                    request.into_inner(),
+                    deadline,
+                )
+                .await?;
+            Ok(Response::new(wire::ResignResponse {}))
+        }
+
+        async fn consent(
+            &self,
+            request: Request<wire::ConsentRequest>,
+        ) -> Result<Response<wire::ConsentResponse>, Status> {
+            check_sender(&request, request.get_ref().id)?;
+            Ok(Response::new(
+                sole_voter_consent::handle_consent_request(
+                    &self.handles.fleet,
+                    request.into_inner(),
+                )
+                .await,
+            ))
+        }
+
+        async fn report_revert(
+            &self,
+            request: Request<wire::ReportRevertRequest>,
+        ) -> Result<Response<wire::ReportRevertResponse>, Status> {
+            check_sender(&request, request.get_ref().id)?;
+            routing_rollback::handle_revert_report(&self.handles.fleet, request.into_inner())
+                .await?;
+            Ok(Response::new(wire::ReportRevertResponse {}))
+        }
+
+        async fn report_routes(
+            &self,
+            request: Request<wire::RouteReports>,
+        ) -> Result<Response<wire::ReportRoutesResponse>, Status> {
+            let fleet = &self.handles.fleet;
+            check_sender(&request, request.get_ref().node)?;
+            Ok(Response::new(
+                director_heartbeat::handle_heartbeat(fleet, request.into_inner()).await?,
+            ))
+        }
+
+        async fn watch_self(
+            &self,
+            request: Request<wire::SelfRequest>,
+        ) -> Result<Response<ResponseStream<wire::SelfResponse>>, Status> {
+            let Handles { fleet, reconcile_report, shutdown, .. } = &self.handles;
+            let reports =
+                status_reports::stream_own_status(fleet.clone(), reconcile_report.clone())
+                    .take_until(shutdown.clone().cancelled_owned())
+                    .take_until(wait_for_access_loss(fleet, &request));
+            Ok(Response::new(reports.map(Ok).boxed()))
+        }
+
+        async fn status_reports(
+            &self,
+            _: Request<wire::StatusReportsRequest>,
+        ) -> Result<Response<wire::StatusReportsResponse>, Status> {
+            let reports = self.handles.fleet.current_reports().into_iter().collect();
+            Ok(Response::new(wire::StatusReportsResponse { reports }))
+        }
+
+        async fn ping(
+            &self,
+            request: Request<wire::PingRequest>,
+        ) -> Result<Response<wire::PingResponse>, Status> {
+            if let Some(hint) = request.get_ref().hint {
+                check_sender(&request, hint.node)?;
+                self.handles.hints.receive(hint);
+            }
+            let offer = self.handles.doctor.failover_readiness.borrow().paths.offer.clone();
+            let offer = offer.map(|offer| wire::SpareOffer {
+                incarnation: offer.incarnation.unwrap_or_default(),
+                addresses: offer.addresses.iter().map(ToString::to_string).collect(),
+            });
+            Ok(Response::new(wire::PingResponse { offer }))
+        }
+
+        async fn sync_log(
+            &self,
+            _: Request<wire::SyncLogRequest>,
+        ) -> Result<Response<wire::SyncLogResponse>, Status> {
+            Ok(Response::new(wire::SyncLogResponse {
+                written: self.handles.fleet.raft.sync().await,
+            }))
+        }
+
+        async fn rejoin(
+            &self,
+            request: Request<wire::RejoinRequest>,
+        ) -> Result<Response<wire::RejoinResponse>, Status> {
+            Ok(Response::new(
+                crate::api::members::rejoin::authorize_rejoin(&self.handles.pki, request).await?,
+            ))
+        }
+
+        async fn announce(
+            &self,
+            request: Request<wire::AnnounceRequest>,
+        ) -> Result<Response<wire::AnnounceResponse>, Status> {
+            let (fleet, message) = (&self.handles.fleet, request.get_ref());
+            if let Some(notice) = &message.notice {
+                check_sender(&request, notice.from)?;
+                fleet.handle_handover_notice(notice.clone());
+            } else if message.has_clients {
+                let (state, set) = (fleet.applied_state(), SetName::new(&message.failover_set));
+                self.handles.handover.observer.evidence.overrule_silence(state.document(), &set);
+            } else {
+                fleet.failback.record_manual_move(&SetName::new(&message.failover_set));
+            }
+            Ok(Response::new(wire::AnnounceResponse {}))
+        }
+
+        async fn probe(
+            &self,
+            request: Request<wire::ProbeRequest>,
+        ) -> Result<Response<wire::ProbeResponse>, Status> {
+            let request = request.into_inner();
+            Ok(Response::new(
+                probe_server::handle_probe_request(
+                    &self.handles.fleet,
+                    &self.handles.allowed_programs,
+                    request,
+                )
+                .await?,
+            ))
+        }
+
+        async fn second_opinion(
+            &self,
+            request: Request<wire::SecondOpinionRequest>,
+        ) -> Result<Response<wire::ProbeResponse>, Status> {
+            let (fleet, programs) = (&self.handles.fleet, &self.handles.allowed_programs);
+            Ok(Response::new(
+                probe_server::second_opinion(fleet, programs, request.get_ref()).await?,
+            ))
+        }
+
+        async fn foresee(
+            &self,
+            request: Request<wire::ForeseeRequest>,
+        ) -> Result<Response<wire::ForeseeResponse>, Status> {
+            let wire::ForeseeRequest { entry, revision } = request.into_inner();
+            let node =
+                dry_run::preview_entry(&self.handles.kernel_reader, &entry, revision).await?;
+            Ok(Response::new(wire::ForeseeResponse { node: Some(node) }))
+        }
+
+        async fn preview_details(
+            &self,
+            request: Request<wire::PreviewDetailsRequest>,
+        ) -> Result<Response<wire::PreviewDetailsResponse>, Status> {
+            Ok(Response::new(
+                preview_details::read(&self.handles.fleet, request.into_inner()).await,
+            ))
+        }
+
+        async fn try_change(
+            &self,
+            request: Request<wire::TryChangeRequest>,
+        ) -> Result<Response<wire::TryChangeResponse>, Status> {
+            let (fleet, programs) = (&self.handles.fleet, &self.handles.allowed_programs);
+            Ok(Response::new(
+                try_change::handle_request(fleet, programs, request.into_inner()).await?,
+            ))
+        }
+
+        async fn recall(
+            &self,
+            request: Request<wire::RecallRequest>,
+        ) -> Result<Response<wire::RecallResponse>, Status> {
+            Ok(Response::new(change_trace::local_spans(&self.handles.traces, request.get_ref())))
+        }
+
+        async fn enrol(
+            &self,
+            request: Request<wire::EnrolRequest>,
+        ) -> Result<Response<wire::EnrolResponse>, Status> {
+            let Handles { pki, joins, .. } = &self.handles;
+            Ok(Response::new(enrolment::enrol_node(pki, joins, request).await?))
+        }
+
+        async fn renew(
+            &self,
+            request: Request<wire::RenewRequest>,
+        ) -> Result<Response<wire::RenewResponse>, Status> {
+            Ok(Response::new(enrolment::renew_node_certificate(&self.handles.pki, &request)?))
+        }
+
+        async fn fetch_lease_key(
+            &self,
+            request: Request<wire::FetchLeaseKeyRequest>,
+        ) -> Result<Response<wire::FetchLeaseKeyResponse>, Status> {
+            Ok(Response::new(ca::fetch_lease_key(&self.handles.pki, request.get_ref())?))
+        }
+
+        async fn entrust(
+            &self,
+            request: Request<wire::EntrustRequest>,
+        ) -> Result<Response<wire::EntrustResponse>, Status> {
+            Ok(Response::new(enrolment::share_ca_key(&self.handles.pki, &request)?))
+        }
+
+        async fn compare(
+            &self,
+            request: Request<wire::CompareRequest>,
+        ) -> Result<Response<wire::CompareResponse>, Status> {
+            let digests = parse_connection_digests(request.get_ref())?;
+            let doing = "compare the IPVS connections";
+            let result = failback::synced_connections::handle_compare_request(
+                digests,
+                failback::synced_connections::max_entries(request.get_ref()),
+            )
+            .await;
+            Ok(Response::new(
+                result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))?,
+            ))
+        }
+
+        async fn send_syns(
+            &self,
+            request: Request<wire::SendSynsRequest>,
+        ) -> Result<Response<wire::SendSynsResponse>, Status> {
+            let response = self.handles.data_path.send_syns(request.into_inner()).await;
+            response.map(Response::new).ok_or_else(|| {
+                Status::failed_precondition("cannot probe these addresses from here")
+            })
+        }
+
+        async fn order(
+            &self,
+            request: Request<wire::OrderRequest>,
+        ) -> Result<Response<wire::OrderResponse>, Status> {
+            let doing = "read the order of real servers";
+            let result = hash_scheduler_sync::handle_order_request(
+                &self.handles.hash_scheduler_sync,
+                &request.into_inner(),
+            )
+            .await;
+            Ok(Response::new(
+                result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))?,
+            ))
+        }
+    }
+);

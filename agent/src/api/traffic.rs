@@ -1,0 +1,8 @@
+//! Requests that move traffic without a change of the document.
+
+pub(crate) mod drain;
+pub(crate) mod drain_director;
+pub(crate) mod failover;
+pub(crate) mod overrides;
+pub(crate) mod push_pool_members;
+pub(crate) mod set_failover;

@@ -1,0 +1,637 @@
+//! `lvsctl drain` and `undrain`. A drained real server gets no new connections, regardless of its weight.
+
+mod undrain_outlook;
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use lvsmesh_core::command::{Command, Drain, Place};
+use lvsmesh_core::document::dh_zero_weight_warning;
+use lvsmesh_core::kernel_target;
+use lvsmesh_core::kernel_target::UndrainOutlook;
+use lvsmesh_core::model::RealServer;
+use lvsmesh_core::model::{Connections, Member, Scheduler};
+use lvsmesh_core::state::State;
+use lvsmesh_core::vrrp::Master;
+use lvsmesh_kernel::clock::unix_ms;
+use lvsmesh_proto::v1;
+use tonic::{Request, Response};
+
+use crate::api::changes::apply::validate_message_len;
+use crate::api::reads::explain_weights;
+use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::leader_forwarding::CallContext;
+use crate::fleet::handle::FleetHandle;
+use crate::health::on_demand::OnDemandChecks;
+
+pub(crate) async fn drain_real_servers(
+    fleet: &FleetHandle,
+    checks: &OnDemandChecks,
+    request: Request<v1::DrainRequest>,
+) -> Result<v1::DrainResponse, CallError> {
+    let unverified = request.get_ref().unverified_author.clone();
+    let context = CallContext::for_idempotent_call_by(&request, &unverified);
+    let message = request.into_inner();
+    validate_message_len(&message.message)?;
+    fleet
+        .call_leader_or_holder(
+            &context,
+            || execute_drain(fleet, checks, &message, &context),
+            async |channels, address| {
+                channels
+                    .control_client(address)
+                    .drain(context.request(message.clone()))
+                    .await
+                    .map(Response::into_inner)
+            },
+        )
+        .await
+}
+
+async fn execute_drain(
+    fleet: &FleetHandle,
+    checks: &OnDemandChecks,
+    request: &v1::DrainRequest,
+    context: &CallContext,
+) -> Result<v1::DrainResponse, CallError> {
+    let author = context.author.as_str();
+    let state = fleet.serving.state();
+    let mut places = parse_targets(&state, request)?;
+    let for_reboot = request.for_reboot;
+    let selected = select_real_servers(&state, &places, request)?;
+    let mut response = v1::DrainResponse {
+        checked: request.undo && request.if_healthy,
+        changed: Some(begins_or_ends_drain(&state, &places, &selected, request)),
+        director: named_director(&state, &request.what, &places),
+        real_servers: selected.iter().map(ToString::to_string).collect(),
+        services: kernel_target::service_keys_by_name(&state, &request.service)
+            .iter()
+            .map(Into::into)
+            .collect(),
+        ..v1::DrainResponse::default()
+    };
+    if for_reboot && is_reboot_noop(&state, &places, &selected, request.undo) {
+        if let Some(node) = &context.only {
+            places = restrict_to_own_addresses(&state, node, places, DrainsByOthers::Skip, author)
+                .unwrap_or_default();
+        }
+        if request.undo && !places.is_empty() {
+            response.warnings.extend(
+                fleet
+                    .submit_noop_undo(
+                        context,
+                        audit_description(request),
+                        Command::Rebooted { places },
+                    )
+                    .await?,
+            );
+        }
+        return Ok(response);
+    }
+    if let Some(node) = &context.only {
+        // Ending reboot drains needs no ownership check, because the state machine leaves other drains in place.
+        let drains_by_others =
+            if request.undo && !for_reboot { DrainsByOthers::Reject } else { DrainsByOthers::Skip };
+        places = restrict_to_own_addresses(&state, node, places, drains_by_others, author)?;
+    }
+    let drain = (!request.undo).then(|| Drain {
+        author: author.to_owned(),
+        unix_ms: unix_ms(),
+        message: request.message.clone(),
+        for_reboot,
+    });
+    let command = match request.undo && for_reboot {
+        true => Command::Rebooted { places: places.clone() },
+        false => Command::Drain { places: places.clone(), drain },
+    };
+    if request.undo {
+        let mut undrained = State::clone(&state);
+        undrained.apply_locally(0, command.clone());
+        let mut outlook = UndrainOutlook::new(&undrained, &places);
+        if request.if_healthy {
+            undrain_outlook::recheck(&mut outlook, checks, context.deadline).await;
+            response.warnings.extend(undrain_outlook::unchecked_warnings(&outlook));
+        }
+        response.faults = undrain_outlook::to_proto(outlook.faults);
+        response.idle = undrain_outlook::to_proto(outlook.idle);
+        if request.if_healthy && !response.faults.is_empty() {
+            return Ok(v1::DrainResponse {
+                changed: Some(false),
+                real_servers: Vec::new(),
+                ..response
+            });
+        }
+    } else {
+        response.warnings.extend(drain_warnings(&state, &request.service, &selected));
+        response.warnings.extend(foreign_master_warnings(fleet, &request.service, &selected).await);
+    }
+    response.warnings.extend(
+        fleet.submit_drain_or_override(context, audit_description(request), command).await?,
+    );
+    tracing::info!(
+        what = request.what,
+        service = request.service,
+        undo = request.undo,
+        author,
+        "drain"
+    );
+    Ok(response)
+}
+
+/// Whether the request begins or ends a drain. Making a drain for a reboot permanent counts as a new drain.
+fn begins_or_ends_drain(
+    state: &State,
+    places: &[Place],
+    selected: &BTreeSet<SocketAddr>,
+    request: &v1::DrainRequest,
+) -> bool {
+    if request.undo {
+        return state.drains().any(|(place, drain)| ends_drain(request, places, place, drain));
+    }
+    let is_drained = |target: &Place| {
+        let mut drains = state.drains();
+        drains.any(|(place, drain)| place == target && (request.for_reboot || !drain.for_reboot))
+    };
+    !selected.is_empty() && !places.iter().all(is_drained)
+}
+
+/// Whether an undrain of `targets` ends the `drain` of `place`.
+fn ends_drain(request: &v1::DrainRequest, targets: &[Place], place: &Place, drain: &Drain) -> bool {
+    match request.for_reboot {
+        true => drain.for_reboot && targets.contains(place),
+        false => targets.iter().any(|target| target.covers(place)),
+    }
+}
+
+/// Describes the director `name`, whose addresses are `places`. Returns `None` if there is no such director.
+fn named_director(state: &State, name: &str, places: &[Place]) -> Option<v1::NamedDirector> {
+    state.member_by_name(name).is_some_and(Member::is_director).then(|| v1::NamedDirector {
+        in_pool: !matching_real_servers(state, places, |_| true).is_empty(),
+        drained: state.routes().drains.contains_key(name),
+    })
+}
+
+/// Returns a warning for each service on which the drain has no effect, because the fleet does not serve it yet.
+async fn foreign_master_warnings(
+    fleet: &FleetHandle,
+    only_service: &str,
+    drained: &BTreeSet<SocketAddr>,
+) -> Vec<String> {
+    let is_fleet = |master: &Master| matches!(master, Master::ThisAgent | Master::Member);
+    let fleet_serves_all = fleet.lease.outlook.borrow().masters.values().all(is_fleet);
+    // A witness receives no adverts. It leads while keepalived makes every director ineligible.
+    let state = fleet.serving.state();
+    if fleet_serves_all && fleet.serving.is_holder() && !state.has_trials() {
+        return Vec::new();
+    }
+    let responses = fleet.query_directors().await;
+    let views = [kernel_target::explain(&state), kernel_target::explain_trials(&state)].concat();
+    let affected = views.iter().filter(|view| {
+        (only_service.is_empty() || view.name == only_service)
+            && view.real_servers.iter().any(|it| drained.contains(&it.address))
+    });
+    affected
+        .filter_map(|view| crate::status::found_services::drain_warning(&state, view, &responses))
+        .collect()
+}
+
+/// Returns warnings about the effect on clients of draining these real servers. An empty `only_service` covers
+/// all services. `state` is from before the drain.
+fn drain_warnings(
+    state: &State,
+    only_service: &str,
+    drained: &BTreeSet<SocketAddr>,
+) -> Vec<String> {
+    let ipvs = &state.document().fleet.ipvs;
+    let relies_on_hashing = ipvs.connections == Connections::Keep && ipvs.sync.is_none();
+    let mut warnings = Vec::new();
+    for view in kernel_target::explain(state)
+        .iter()
+        .filter(|view| only_service.is_empty() || view.name == only_service)
+    {
+        let ready = view.real_servers.iter().filter(|it| it.is_ready());
+        let (leaving, staying): (Vec<_>, Vec<_>) =
+            ready.partition(|it| drained.contains(&it.address));
+        let name = &view.name;
+        if leaving.is_empty() {
+            continue;
+        } else if staying.is_empty() {
+            let consequence =
+                if view.sorry.is_empty() { "are refused" } else { "go to its sorry pool" };
+            warnings.push(format!(
+                "service {name} has no other real server: new clients {consequence}"
+            ));
+        } else if view.scheduler == Scheduler::Dh.name() {
+            warnings.push(dh_zero_weight_warning(name));
+        }
+        if relies_on_hashing && view.scheduler == Scheduler::Mh.name() {
+            warnings.push(format!("without `fleet.ipvs.sync`, a failover drops the open connections of service {name} to a drained real server"));
+        }
+    }
+    warnings
+}
+
+/// Formats the request as an `lvsctl` command for the audit log.
+fn audit_description(request: &v1::DrainRequest) -> String {
+    let v1::DrainRequest { what, undo, message, service, .. } = request;
+    let mut description = format!("{} {what}", if *undo { "undrain" } else { "drain" });
+    if !service.is_empty() {
+        description += &format!(" --service {service}");
+    }
+    if !undo && !message.is_empty() {
+        description += &format!(": {message}");
+    }
+    description
+}
+
+/// Whether a drain for reboot has no effect: the machine is in no pool or, with `undo`, has no such drain.
+fn is_reboot_noop(
+    state: &State,
+    places: &[Place],
+    selected: &BTreeSet<SocketAddr>,
+    undo: bool,
+) -> bool {
+    match undo {
+        true => !state.drains().any(|(place, drain)| drain.for_reboot && places.contains(place)),
+        false => selected.is_empty(),
+    }
+}
+
+/// Returns the addresses that the request drains, each limited to the request's service if it names one.
+fn parse_targets(state: &State, request: &v1::DrainRequest) -> Result<Vec<Place>, CallError> {
+    let v1::DrainRequest { what, for_reboot, service, .. } = request;
+    let places = resolve_target(state, what)?;
+    if service.is_empty() {
+        return Ok(places);
+    }
+    if *for_reboot {
+        let reason = "a machine that reboots is drained for all services".to_owned();
+        return Err(CallError::Field { field: "service", reason });
+    }
+    if state.declared_document().services.iter().all(|existing| existing.name != *service) {
+        return Err(explain_weights::unknown_service_error(state, service));
+    }
+    let for_service = |place| Place { service: Some(service.clone()), ..place };
+    Ok(places.into_iter().map(for_service).collect())
+}
+
+/// Resolves `NODE`, `ADDRESS` or `ADDRESS:PORT` to real server addresses.
+pub(crate) fn resolve_target(state: &State, target: &str) -> Result<Vec<Place>, CallError> {
+    if let Ok(socket_addr) = target.parse::<SocketAddr>() {
+        return Ok(vec![Place::at(socket_addr)]);
+    }
+    if let Ok(address) = target.parse::<IpAddr>() {
+        return Ok(vec![Place::all_ports(address)]);
+    }
+    let member = state
+        .member_by_name(target)
+        .ok_or_else(|| CallError::UnknownNode { name: target.to_owned() })?;
+    Ok(member.addresses.iter().copied().map(Place::all_ports).collect())
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DrainsByOthers {
+    /// Skip a real server that another author has drained, because draining it again would replace that author.
+    Skip,
+    Reject,
+}
+
+/// Restricts a node's request to its own addresses. A node may not undo another author's drain.
+fn restrict_to_own_addresses(
+    state: &State,
+    node: &str,
+    places: Vec<Place>,
+    drains_by_others: DrainsByOthers,
+    author: &str,
+) -> Result<Vec<Place>, CallError> {
+    let rejects = drains_by_others == DrainsByOthers::Reject;
+    let addresses = state.member_by_name(node).map_or(&[][..], |member| &member.addresses);
+    if let Some(place) = places.iter().find(|place| !addresses.contains(&place.address)) {
+        return Err(CallError::NotOwn { node: node.to_owned(), what: place.to_string() });
+    }
+    let drain_by_other = |place: &Place| {
+        state.drains().find(|(drained, drain)| {
+            let is_affected = *drained == place || (rejects && place.covers(drained));
+            is_affected && drain.author != author
+        })
+    };
+    match places.iter().find_map(drain_by_other) {
+        Some((place, drain)) if rejects => {
+            Err(CallError::DrainedByOthers { what: place.to_string(), drain: drain.to_string() })
+        }
+        Some(_) | None => {
+            Ok(places.into_iter().filter(|place| drain_by_other(place).is_none()).collect())
+        }
+    }
+}
+
+/// Returns the real servers that the request drains or undrains.
+fn select_real_servers(
+    state: &State,
+    places: &[Place],
+    request: &v1::DrainRequest,
+) -> Result<BTreeSet<SocketAddr>, CallError> {
+    let v1::DrainRequest { what, undo, for_reboot, service, .. } = request;
+    if !undo {
+        let selected = match service.as_str() {
+            "" => matching_real_servers(state, places, |_| true),
+            service => service_real_servers(state, places, service),
+        };
+        return match selected.is_empty() && !for_reboot {
+            true if service.is_empty() => Err(CallError::UnknownRealServer { what: what.clone() }),
+            true => Err(CallError::NotThere {
+                what: format!("service `{service}` has no real server {what}"),
+                hint: format!("`lvsctl explain {service}` lists them"),
+            }),
+            false => Ok(selected),
+        };
+    }
+    let is_ended = |place: &Place, drain: &Drain| ends_drain(request, places, place, drain);
+    let applies_to_service = |place: &Place| {
+        service.is_empty() || place.service.as_ref().is_none_or(|other| other == service)
+    };
+    let drains_of = |real_server: &RealServer| {
+        let real_server = *real_server;
+        state
+            .drains()
+            .filter(move |(place, _)| place.has(&real_server) && applies_to_service(place))
+    };
+    let undrained = matching_real_servers(state, places, |real_server| {
+        drains_of(real_server).next().is_some()
+            && drains_of(real_server).all(|(place, drain)| is_ended(place, drain))
+    });
+    // A drain that covers more than these places is not ended.
+    let remaining_drain = |real_server: &RealServer| {
+        drains_of(real_server)
+            .find(|(place, drain)| !is_ended(place, drain))
+            .map(|(place, _)| place.clone())
+    };
+    let pools = state.document().pools.iter().flat_map(|pool| state.real_servers(pool));
+    let mut matching =
+        pools.filter(|real_server| places.iter().any(|place| place.has(real_server)));
+    match matching.find_map(remaining_drain) {
+        Some(place) if undrained.is_empty() && !for_reboot => Err(CallError::NotThere {
+            what: match (service.as_str(), &place.service) {
+                ("", _) | (_, Some(_)) => {
+                    format!(
+                        "{what} is not drained individually; the drain applies to every real server at its IP address"
+                    )
+                }
+                (service, None) => {
+                    format!("{what} is drained for all services, not only for service {service}")
+                }
+            },
+            hint: format!("undrain it with `lvsctl undrain {place}`"),
+        }),
+        Some(_) | None => Ok(undrained),
+    }
+}
+
+/// Returns the real servers of `service` that match `places`.
+fn service_real_servers(state: &State, places: &[Place], service: &str) -> BTreeSet<SocketAddr> {
+    let pools =
+        kernel_target::explain_weights(&state.as_if_trials_ended(), service).unwrap_or_default();
+    let service_addresses: BTreeSet<SocketAddr> =
+        pools.iter().flat_map(|pool| &pool.real_servers).map(|chain| chain.address).collect();
+    matching_real_servers(state, places, |real_server| {
+        service_addresses.contains(&real_server.socket_addr())
+    })
+}
+
+/// Returns the real servers of all pools that match `places` and `predicate`.
+pub(crate) fn matching_real_servers(
+    state: &State,
+    places: &[Place],
+    predicate: impl Fn(&RealServer) -> bool,
+) -> BTreeSet<SocketAddr> {
+    let pools = state.document().pools.iter();
+    let is_match = |real_server: &&RealServer| {
+        places.iter().any(|place| place.has(real_server)) && predicate(real_server)
+    };
+    let all = pools.flat_map(|pool| state.real_servers(pool)).filter(is_match);
+    all.map(RealServer::socket_addr).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::TestFleet;
+
+    fn sample_drain(author: &str) -> Drain {
+        Drain { author: author.into(), unix_ms: 1, message: "old disk".into(), for_reboot: false }
+    }
+
+    fn drain_request(what: &str) -> v1::DrainRequest {
+        v1::DrainRequest { what: what.into(), ..v1::DrainRequest::default() }
+    }
+
+    fn undo(request: v1::DrainRequest) -> v1::DrainRequest {
+        v1::DrainRequest { undo: true, ..request }
+    }
+
+    fn reboot_request(what: &str) -> v1::DrainRequest {
+        v1::DrainRequest { for_reboot: true, ..drain_request(what) }
+    }
+
+    /// Returns the number of real servers that a request selects.
+    fn count_selected(state: &State, request: &v1::DrainRequest) -> Result<usize, String> {
+        let places = parse_targets(state, request).map_err(|error| error.to_string())?;
+        select_real_servers(state, &places, request)
+            .map(|selected| selected.len())
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn repeated_drain_or_undrain_is_not_a_change() {
+        let mut fleet = TestFleet::new();
+        let places = resolve_target(&fleet.state, "web-1").unwrap();
+        // The results for drain, undrain, and both with --for-reboot.
+        let changes = |state: &State| {
+            let (plain, reboot) = (drain_request("web-1"), reboot_request("web-1"));
+            [plain.clone(), undo(plain), reboot.clone(), undo(reboot)].map(|request| {
+                let selected = select_real_servers(state, &places, &request).unwrap();
+                begins_or_ends_drain(state, &places, &selected, &request)
+            })
+        };
+        assert_eq!(changes(&fleet.state), [true, false, true, false]);
+        let drain = Some(Drain { for_reboot: true, ..sample_drain("web-1") });
+        fleet.apply_command(Command::Drain { places: places.clone(), drain });
+        assert_eq!(changes(&fleet.state), [true, true, false, true]);
+        let drain = Some(sample_drain("ann"));
+        fleet.apply_command(Command::Drain { places: places.clone(), drain });
+        assert_eq!(changes(&fleet.state), [false, true, false, false]);
+    }
+
+    #[test]
+    fn named_director_is_described_with_its_pool_membership_and_drain() {
+        let mut fleet = TestFleet::new();
+        let drain = Some(sample_drain("ann"));
+        fleet.apply_command(Command::DrainDirector { name: "lvs-1".into(), drain });
+        let describe = |name: &str| {
+            let places = resolve_target(&fleet.state, name).unwrap();
+            named_director(&fleet.state, name, &places).map(|it| (it.in_pool, it.drained))
+        };
+        assert_eq!(describe("lvs-1"), Some((false, true)));
+        assert_eq!(describe("lvs-2"), Some((true, false)));
+        assert_eq!(describe("web-1"), None);
+    }
+
+    #[test]
+    fn node_name_resolves_to_its_addresses() {
+        let mut fleet = TestFleet::new();
+        let member = fleet.state.member_by_name("web-1").unwrap().clone();
+        let place = Place::all_ports(member.addresses[0]);
+        let expected = std::slice::from_ref(&place);
+        assert_eq!(resolve_target(&fleet.state, "web-1").unwrap(), expected);
+        assert_eq!(
+            resolve_target(&fleet.state, &member.addresses[0].to_string()).unwrap(),
+            expected
+        );
+        let with_port = resolve_target(&fleet.state, "192.0.2.9:80").unwrap();
+        assert_eq!(with_port[0].port, Some(80));
+        let unknown = resolve_target(&fleet.state, "web-9").unwrap_err();
+        assert_eq!(unknown.to_string(), "node `web-9` not found");
+
+        assert_eq!(count_selected(&fleet.state, &drain_request("web-1")), Ok(1));
+        let unknown = count_selected(&fleet.state, &drain_request("192.0.2.9:80")).unwrap_err();
+        assert_eq!(unknown, "real server 192.0.2.9:80 is not in any pool");
+        assert_eq!(
+            count_selected(&fleet.state, &undo(drain_request("web-1"))),
+            Ok(0),
+            "it is not drained"
+        );
+        let drain = Some(sample_drain("ann"));
+        fleet.apply_command(Command::Drain { places: vec![place], drain });
+        assert_eq!(count_selected(&fleet.state, &undo(drain_request("web-1"))), Ok(1));
+        let port =
+            count_selected(&fleet.state, &undo(drain_request("192.168.3.3:80"))).unwrap_err();
+        assert_eq!(
+            port,
+            "192.168.3.3:80 is not drained individually; the drain applies to every real server at its IP address"
+        );
+    }
+
+    #[test]
+    fn per_service_undrain_fails_when_server_is_drained_for_all_services() {
+        let mut fleet = TestFleet::new();
+        let service_request = |service: &str| {
+            let service = service.to_owned();
+            v1::DrainRequest { service, message: "trial".into(), ..drain_request("web-1") }
+        };
+        assert_eq!(audit_description(&service_request("web")), "drain web-1 --service web: trial");
+        assert_eq!(audit_description(&undo(service_request("web"))), "undrain web-1 --service web");
+        assert_eq!(count_selected(&fleet.state, &service_request("web")), Ok(1));
+        assert_eq!(
+            count_selected(&fleet.state, &service_request("wbe")),
+            Err("service `wbe` not found".into())
+        );
+        let elsewhere = v1::DrainRequest { what: "lvs-1".into(), ..service_request("web") };
+        let refused = "service `web` has no real server lvs-1".to_owned();
+        assert_eq!(count_selected(&fleet.state, &elsewhere), Err(refused));
+        let reboot = v1::DrainRequest { for_reboot: true, ..service_request("web") };
+        assert!(count_selected(&fleet.state, &reboot).unwrap_err().starts_with("service: "));
+
+        let web_only = parse_targets(&fleet.state, &service_request("web")).unwrap();
+        let all = resolve_target(&fleet.state, "web-1").unwrap();
+        let drained_for_all_error =
+            "web-1 is drained for all services, not only for service web".to_owned();
+        #[rustfmt::skip]
+        let cases = [
+            // drained              undrain for web     undrain for all
+            (vec![],                Ok(0),              Ok(0)),
+            (vec![&web_only],          Ok(1),              Ok(1)),
+            (vec![&all],            Err(drained_for_all_error.clone()), Ok(1)),
+            (vec![&web_only, &all],    Err(drained_for_all_error),       Ok(1)),
+        ];
+        for (drained, for_web, for_all) in cases {
+            fleet.apply_command(Command::Drain { places: all.clone(), drain: None });
+            for places in &drained {
+                let drain = Some(sample_drain("ann"));
+                fleet.apply_command(Command::Drain { places: (*places).clone(), drain });
+            }
+            assert_eq!(
+                count_selected(&fleet.state, &undo(service_request("web"))),
+                for_web,
+                "{drained:?}"
+            );
+            assert_eq!(
+                count_selected(&fleet.state, &undo(service_request(""))),
+                for_all,
+                "{drained:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn undrain_after_reboot_is_noop_unless_node_was_drained_for_reboot() {
+        let mut fleet = TestFleet::new();
+        assert_eq!(count_selected(&fleet.state, &reboot_request("lvs-1")), Ok(0));
+        let is_noop = |state: &State, request: v1::DrainRequest| {
+            let places = resolve_target(state, "web-1").unwrap();
+            is_reboot_noop(
+                state,
+                &places,
+                &select_real_servers(state, &places, &request).unwrap(),
+                request.undo,
+            )
+        };
+        assert!(!is_noop(&fleet.state, reboot_request("web-1")));
+        assert!(is_noop(&fleet.state, undo(reboot_request("web-1"))), "nothing was drained");
+        let places = resolve_target(&fleet.state, "web-1").unwrap();
+        for (author, for_reboot) in [("operator/ann", false), ("local/web-1", true)] {
+            let places = places.clone();
+            fleet.apply_command(Command::Drain { places: places.clone(), drain: None });
+            fleet.apply_command(Command::Drain {
+                places,
+                drain: Some(Drain { for_reboot, ..sample_drain(author) }),
+            });
+            assert_eq!(
+                is_noop(&fleet.state, undo(reboot_request("web-1"))),
+                !for_reboot,
+                "{author}"
+            );
+            let expected = usize::from(for_reboot);
+            assert_eq!(
+                count_selected(&fleet.state, &undo(reboot_request("web-1"))),
+                Ok(expected),
+                "{author}"
+            );
+        }
+    }
+
+    #[test]
+    fn node_can_drain_only_itself_and_undrain_only_its_own_drains() {
+        let mut fleet = TestFleet::new();
+        let restrict = |state: &State, what: &str, drains_by_others| {
+            restrict_to_own_addresses(
+                state,
+                "web-1",
+                resolve_target(state, what).unwrap(),
+                drains_by_others,
+                "local/web-1",
+            )
+            .map(|places| places.len())
+            .map_err(|error| error.to_string())
+        };
+        assert_eq!(restrict(&fleet.state, "web-1", DrainsByOthers::Skip), Ok(1));
+        let refused = restrict(&fleet.state, "lvs-2", DrainsByOthers::Skip).unwrap_err();
+        assert_eq!(
+            refused,
+            "node `web-1` may change only its own real servers, and 192.168.3.102 is not one of them"
+        );
+        for (author, can_undrain) in [("local/web-1", true), ("operator/ann", false)] {
+            let places = resolve_target(&fleet.state, "web-1").unwrap();
+            fleet.apply_command(Command::Drain { places, drain: Some(sample_drain(author)) });
+            assert_eq!(
+                restrict(&fleet.state, "web-1", DrainsByOthers::Reject).is_ok(),
+                can_undrain,
+                "{author}"
+            );
+        }
+        assert_eq!(restrict(&fleet.state, "web-1", DrainsByOthers::Skip), Ok(0), "it stays ann's");
+        assert_eq!(
+            restrict(&fleet.state, "192.168.3.3", DrainsByOthers::Reject).unwrap_err(),
+            "192.168.3.3 was drained by operator/ann: old disk"
+        );
+    }
+}

@@ -1,0 +1,8 @@
+//! The fleet's members: who votes, who a peer is, and how voters reach each other.
+
+pub mod fleet_id;
+pub mod membership;
+pub mod node_down;
+pub mod peer_identity;
+pub mod peer_paths;
+pub mod sole_voter;

@@ -1,0 +1,224 @@
+//! Diffs the services and destinations of the IPVS table.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::kernel_diff::action::{Op, TableAction};
+use crate::kernel_diff::ipvs_table::{
+    Destination, Extent, ServiceKey, ServiceSpec, Table, VirtualService,
+};
+use crate::model::SchedulerFlag;
+
+/// Operations and ownership changes for the IPVS table.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TableDiff {
+    /// Operations that add or change services.
+    pub services: Vec<Op>,
+    /// Operations that add real servers or update them with a non-zero weight.
+    pub additions: Vec<Op>,
+    /// Operations that set real servers to weight 0 or remove them.
+    pub reductions: Vec<Op>,
+    /// Operations that remove whole services.
+    pub removals: Vec<Op>,
+    /// Services to record as owned before the first operation.
+    pub record: BTreeSet<ServiceKey>,
+    /// Services owned after the last operation.
+    pub settled: BTreeSet<ServiceKey>,
+    /// Services that are neither planned nor owned.
+    pub foreign: BTreeSet<ServiceKey>,
+}
+
+/// Lists the operations that make the services match `desired` and remove owned services that it lacks.
+///
+/// If a service has a real server with non-zero weight before and after, it has one at every step. `source` names the
+/// origin of the desired state in reason texts. If `observed` is `None`, returns no operations and keeps the ownership
+/// record.
+///
+/// Services outside `extent` are skipped: they keep their ownership and are not reported as foreign.
+#[must_use]
+pub(crate) fn diff(
+    extent: &Extent,
+    observed: Option<&Table>,
+    desired: &Table,
+    owned: &BTreeSet<ServiceKey>,
+    source: &str,
+) -> TableDiff {
+    let Some(observed) = observed else {
+        return TableDiff { record: owned.clone(), settled: owned.clone(), ..TableDiff::default() };
+    };
+
+    let mut out = TableDiff::default();
+    let diff_one = |key: ServiceKey, out: &mut TableDiff| match desired.get(&key) {
+        Some(desired_service) => {
+            diff_service(
+                key,
+                observed.get(&key),
+                desired_service,
+                owned.contains(&key),
+                source,
+                out,
+            );
+            out.record.insert(key);
+            out.settled.insert(key);
+        }
+        None if !observed.contains_key(&key) => {
+            out.record.remove(&key);
+            out.settled.remove(&key);
+        }
+        None if owned.contains(&key) => {
+            out.record.insert(key);
+            out.settled.remove(&key);
+            out.removals.push(Op {
+                action: TableAction::RemoveService(key).into(),
+                reason: format!("created by lvsmesh, and not in the table of {source}"),
+            });
+        }
+        None => {
+            out.foreign.insert(key);
+        }
+    };
+    match extent {
+        Extent::All => {
+            for key in desired.keys() {
+                diff_one(*key, &mut out);
+            }
+            for key in observed.keys().filter(|key| !desired.contains_key(key)) {
+                diff_one(*key, &mut out);
+            }
+        }
+        Extent::Only(keys) => {
+            (out.record, out.settled) = (owned.clone(), owned.clone());
+            for key in keys {
+                diff_one(*key, &mut out);
+            }
+        }
+    }
+    out
+}
+
+fn diff_service(
+    key: ServiceKey,
+    observed: Option<&VirtualService>,
+    desired: &VirtualService,
+    is_owned: bool,
+    source: &str,
+    out: &mut TableDiff,
+) {
+    let empty = BTreeMap::new();
+    let observed_destinations = observed.map_or(&empty, |service| &service.destinations);
+
+    match observed {
+        None => out.services.push(Op {
+            action: TableAction::AddService(key, desired.spec.clone()).into(),
+            reason: if is_owned {
+                "created by lvsmesh, but missing from the kernel".into()
+            } else {
+                format!("in the table of {source}")
+            },
+        }),
+        Some(observed) if observed.spec != desired.spec => {
+            let ops = if only_disables_fallback(&observed.spec, &desired.spec) {
+                &mut out.removals
+            } else {
+                &mut out.services
+            };
+            ops.push(Op {
+                action: TableAction::SetService(key, desired.spec.clone()).into(),
+                reason: describe_spec_difference(&observed.spec, &desired.spec),
+            });
+        }
+        Some(_) => {}
+    }
+
+    for (&address, &destination) in &desired.destinations {
+        match observed_destinations.get(&address) {
+            None => out.additions.push(Op {
+                action: TableAction::AddDestination(key, address, destination).into(),
+                reason: format!("in the table of {source}"),
+            }),
+            Some(&observed) if observed != destination => {
+                // Non-zero weights are set first, so that a real server is not drained before its replacement is
+                // active.
+                let ops =
+                    if destination.weight > 0 { &mut out.additions } else { &mut out.reductions };
+                ops.push(Op {
+                    action: TableAction::SetDestination(key, address, destination).into(),
+                    reason: describe_destination_difference(observed, destination),
+                });
+            }
+            Some(_) => {}
+        }
+    }
+    for &address in observed_destinations.keys().filter(|at| !desired.destinations.contains_key(at))
+    {
+        out.reductions.push(Op {
+            action: TableAction::RemoveDestination(key, address).into(),
+            reason: format!("not in the table of {source}"),
+        });
+    }
+}
+
+/// Whether the only change disables a hash scheduler's fallback flag. That change must wait until no real server has
+/// weight 0.
+fn only_disables_fallback(observed: &ServiceSpec, desired: &ServiceSpec) -> bool {
+    let flags = observed.flags & !SchedulerFlag::ShFallback.bit();
+    ["sh", "mh"].contains(&desired.scheduler.as_str())
+        && ServiceSpec { flags, ..observed.clone() } == *desired
+}
+
+fn describe_spec_difference(observed: &ServiceSpec, desired: &ServiceSpec) -> String {
+    let mut differences = Differences::default();
+    differences.compare_field("scheduler", &observed.scheduler, &desired.scheduler);
+    differences.compare_field(
+        "flags",
+        &format!("{:#x}", observed.flags),
+        &format!("{:#x}", desired.flags),
+    );
+    differences.compare_field(
+        "timeout",
+        &format!("{} s", observed.timeout),
+        &format!("{} s", desired.timeout),
+    );
+    differences.compare_field(
+        "netmask",
+        &format!("{:#x}", observed.netmask),
+        &format!("{:#x}", desired.netmask),
+    );
+    differences.compare_field(
+        "engine",
+        persistence_engine_name(observed),
+        persistence_engine_name(desired),
+    );
+    differences.0.join("; ")
+}
+
+fn persistence_engine_name(spec: &ServiceSpec) -> &str {
+    spec.engine.as_deref().unwrap_or("none")
+}
+
+fn describe_destination_difference(observed: Destination, desired: Destination) -> String {
+    let mut differences = Differences::default();
+    differences.compare_field("weight", &observed.weight.to_string(), &desired.weight.to_string());
+    differences.compare_field("method", &observed.method.to_string(), &desired.method.to_string());
+    differences.compare_field(
+        "upper threshold",
+        &observed.upper.to_string(),
+        &desired.upper.to_string(),
+    );
+    differences.compare_field(
+        "lower threshold",
+        &observed.lower.to_string(),
+        &desired.lower.to_string(),
+    );
+    differences.0.join("; ")
+}
+
+#[derive(Default)]
+struct Differences(Vec<String>);
+
+impl Differences {
+    fn compare_field(&mut self, field: &str, observed: &str, desired: &str) {
+        if observed != desired {
+            self.0.push(format!("{field} is {observed}, should be {desired}"));
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Computes a node's desired kernel state from the replicated state.
+//!
+//! The inputs are the [`State`](crate::state::State), the node ID and what the node holds. The output is a
+//! [`NodePlan`](crate::kernel_diff::NodePlan). [`explain()`] and [`explain_weights()`] describe the same decisions as text.
+//! One function decides real server eligibility for all of them, so status output never contradicts the IPVS table.
+//!
+//! A plan here is a desired state. The operations that reach it are computed in [`plan`](crate::kernel_diff).
+
+mod connection_expiry;
+mod conntrack_rules;
+mod deployments;
+mod director_settings;
+mod directors_in_pools;
+mod document_index;
+mod eligibility;
+mod exclusion;
+mod explain;
+mod forwarding_setup;
+pub mod found_services;
+mod full_plan;
+mod holder_preference;
+mod holdings;
+mod incremental;
+mod interfaces;
+mod ipvs_table;
+mod listen_addresses;
+mod local_discovery;
+mod lookup_cache;
+mod real_server_setup;
+mod sorry_pools;
+mod suspects;
+#[cfg(test)]
+mod tests;
+mod weight_explanation;
+mod weights;
+
+pub use connection_expiry::EXPIRE_NODEST_CONN;
+pub use connection_expiry::connection_expiry_warnings;
+pub use deployments::{UndrainOutlook, servers_still_needed};
+pub use director_settings::implied_sysctls;
+pub use directors_in_pools::{
+    is_forwarded_to, missing_role_warnings, paused_sync_warning, undeclared_address_faults,
+};
+pub use exclusion::{BlockedVips, Exclusion, blocked_vips};
+pub use explain::explain_trials;
+pub use explain::{
+    Quorum, RealServerAvailability, RealServerView, ServiceView, SorryView, explain, quorums,
+    real_server_availability, service_keys, sorry_pool_activity,
+};
+pub use full_plan::plan_node;
+pub use full_plan::{node_needs_table, plan_node_holding};
+pub use holder_preference::election_rank;
+pub use holder_preference::{preferred_directors_in, set_directors};
+pub use holdings::{Holdings, vip_group_of};
+pub use incremental::{Change, IncrementalPlanner};
+pub use interfaces::Interfaces;
+pub use listen_addresses::{
+    ListenAddress, parse_socket, required_listen_addresses, socket_accepts,
+};
+pub use local_discovery::{discovery_pause, servers_awaiting_setup};
+pub use weight_explanation::{
+    ExplanationStep, PoolExplanation, WeightExplanation, desired_service_table, explain_weights,
+    service_keys_by_name, service_names_by_key,
+};

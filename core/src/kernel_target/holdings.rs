@@ -1,0 +1,108 @@
+//! What a director holds, and what follows from that for each VIP group.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use crate::kernel_diff::ServiceKey;
+use crate::model::{Document, Listen, NodeId, Service, SetName, Vip};
+use crate::state::State;
+
+/// What a director holds, or prepares to take over. The default value is a standby.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Holdings {
+    /// The failover sets for which the node has a tenure. The Raft leader has one for the default set even if
+    /// `directors` excludes it, so a set counts only if the node may hold it.
+    pub sets: BTreeSet<SetName>,
+    /// The VIP groups that the node has claimed. They count even if the document has just moved them to another set or
+    /// to other directors, because clients use this node until it releases them.
+    pub claimed_groups: BTreeSet<String>,
+}
+
+impl Holdings {
+    /// Returns the holdings of a director that holds every set that it may hold.
+    #[must_use]
+    pub fn all_sets(document: &Document) -> Self {
+        let sets = document.named_sets().cloned().chain([SetName::DEFAULT]).collect();
+        Self { sets, claimed_groups: BTreeSet::new() }
+    }
+
+    /// Returns every VIP group, whatever its `directors`, or nothing.
+    pub(crate) fn all_or_nothing(document: &Document, is_holder: bool) -> Self {
+        if !is_holder {
+            return Self::default();
+        }
+        let claimed_groups = document.held().map(|vip| vip.name.clone()).collect();
+        Self { claimed_groups, ..Self::all_sets(document) }
+    }
+
+    /// Whether the node has claimed the group of this IPVS service, or has a tenure for its set.
+    #[must_use]
+    pub fn includes_service(&self, document: &Document, key: &ServiceKey) -> bool {
+        vip_group_of(document, key).is_some_and(|vip| {
+            !vip.is_routed()
+                && (self.sets.contains(&vip.failover_set)
+                    || self.claimed_groups.contains(&vip.name))
+        })
+    }
+}
+
+/// Returns the VIP group that an IPVS service belongs to.
+#[must_use]
+pub fn vip_group_of<'a>(document: &'a Document, key: &ServiceKey) -> Option<&'a Vip> {
+    match *key {
+        ServiceKey::Address { address, .. } => {
+            document.vips.iter().find(|vip| vip.addresses.contains(&address))
+        }
+        ServiceKey::Mark { ipv6, mark } => {
+            let has_mark =
+                |it: &&Service| matches!(it.listen, Listen::Mark { mark: own, .. } if own == mark);
+            document.services.iter().filter(has_mark).find_map(|service| {
+                let vip = document.vip(&service.vip)?;
+                service.served(vip).any(|address| address.is_ipv6() == ipv6).then_some(vip)
+            })
+        }
+    }
+}
+
+/// One node's role for each VIP group: holder, standby, or none. It is a standby for routed groups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct GroupRoles {
+    /// Whether the node has a tenure for any set, even for one without groups.
+    pub(super) has_tenure: bool,
+    /// The groups that the node holds, by name.
+    pub(super) held: BTreeSet<String>,
+    /// The groups that the node neither holds nor may hold, by name. It does not configure them as a director.
+    pub(super) excluded: BTreeSet<String>,
+}
+
+impl GroupRoles {
+    pub(super) fn new(state: &State, node: NodeId, holdings: &Holdings) -> Self {
+        let (document, member) = (state.document(), state.member(node));
+        let mut allowed_sets = document.failover_sets();
+        allowed_sets.retain(|set| member.is_some_and(|member| document.may_hold(set, member)));
+        let (mut held, mut excluded) = (BTreeSet::new(), BTreeSet::new());
+        for vip in document.held() {
+            let is_allowed = allowed_sets.contains(&vip.failover_set);
+            if holdings.claimed_groups.contains(&vip.name)
+                || (is_allowed && holdings.sets.contains(&vip.failover_set))
+            {
+                held.insert(vip.name.clone());
+            } else if !is_allowed {
+                excluded.insert(vip.name.clone());
+            }
+        }
+        Self { has_tenure: !holdings.sets.is_empty(), held, excluded }
+    }
+
+    pub(super) fn holds(&self, vip: &Vip) -> bool {
+        self.held.contains(&vip.name)
+    }
+
+    pub(super) fn excludes(&self, vip: &Vip) -> bool {
+        self.excluded.contains(&vip.name)
+    }
+
+    pub(super) fn excluded_addresses(&self, document: &Document) -> BTreeSet<IpAddr> {
+        document.held().filter(|vip| self.excludes(vip)).flat_map(Vip::served).collect()
+    }
+}

@@ -1,0 +1,134 @@
+//! Builds the IPVS table entries of a service.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use super::holdings::GroupRoles;
+use super::lookup_cache::LookupCache;
+use super::sorry_pools;
+use super::weights::WeightScaler;
+use crate::kernel_diff::{
+    Destination, Method, RealServerConfig, ServiceKey, ServiceSpec, VirtualService,
+};
+use crate::model::{Connections, Forwarding, Listen, Pool, Scheduler, SchedulerFlag, Service, Vip};
+
+/// Returns a director's IPVS entries for a service. `real_server_config` is the same node's configuration as a real
+/// server.
+pub(super) fn virtual_services<'a>(
+    lookup: &mut LookupCache<'a>,
+    service: &Service,
+    vip: &Vip,
+    pool: &'a Pool,
+    roles: &GroupRoles,
+    real_server_config: &RealServerConfig,
+) -> Vec<(ServiceKey, VirtualService)> {
+    if roles.excludes(vip) {
+        return Vec::new();
+    }
+    // Only the holder may forward a VIP that it also serves as a real server on `lo`. On other directors packets would
+    // loop.
+    let is_holder = roles.holds(vip);
+    let keep_connections =
+        vip.is_routed() || lookup.state.document().fleet.ipvs.connections == Connections::Keep;
+    let served = service
+        .served(vip)
+        .filter(|address| is_holder || !real_server_config.addresses.contains(address));
+    let virtual_service = |address| {
+        let (destinations, resting) = plan_destinations(lookup, service, pool, address);
+        let has_zero_weight = destinations.values().any(|destination| destination.weight == 0);
+        let spec = service_spec(service, address, keep_connections, has_zero_weight);
+        (service_key(service, address), VirtualService { spec, destinations, resting })
+    };
+    served.map(virtual_service).collect()
+}
+
+/// Returns the IPVS key of a service for one address. A firewall mark service has one key for all addresses of a
+/// family.
+pub(super) fn service_key(service: &Service, address: IpAddr) -> ServiceKey {
+    match service.listen {
+        Listen::Port { protocol, port } => ServiceKey::Address { protocol, address, port },
+        Listen::Mark { mark, .. } => ServiceKey::Mark { ipv6: address.is_ipv6(), mark },
+    }
+}
+
+/// Builds the IPVS scheduler, flags and persistence settings of a service. `keep_connections` is true if connections
+/// must survive a failover or drain, `has_zero_weight` if any real server has weight 0.
+pub(super) fn service_spec(
+    service: &Service,
+    address: IpAddr,
+    keep_connections: bool,
+    has_zero_weight: bool,
+) -> ServiceSpec {
+    let persistence = &service.persistence;
+    let timeout = u32::try_from(persistence.timeout.as_secs()).unwrap_or(u32::MAX);
+    let mut flags = service.flags.iter().fold(0, |flags, flag| flags | flag.bit());
+    if timeout != 0 {
+        flags |= ServiceSpec::PERSISTENT;
+    }
+    // A real server with weight 0 keeps its hash table slots. Without the fallback flag, new clients that hash to it
+    // are refused while it drains.
+    if (keep_connections || has_zero_weight) && service.scheduler == Scheduler::Mh {
+        flags |= SchedulerFlag::MhFallback.bit();
+    }
+    if has_zero_weight && service.scheduler == Scheduler::Sh {
+        flags |= SchedulerFlag::ShFallback.bit();
+    }
+    if service.one_packet {
+        flags |= ServiceSpec::ONE_PACKET;
+    }
+    ServiceSpec {
+        scheduler: service.scheduler.name().to_owned(),
+        flags,
+        timeout,
+        netmask: match address {
+            IpAddr::V4(_) => persistence.netmask.to_bits(),
+            IpAddr::V6(_) => persistence.prefix.into(),
+        },
+        engine: persistence.engine.map(|engine| engine.name().to_owned()),
+    }
+}
+
+/// Returns the IPVS destinations, and the weights that `mh` hashes with for those of weight 0. Unhealthy real servers
+/// and those of inactive pools have weight 0 if they stay for their open connections.
+fn plan_destinations<'a>(
+    lookup: &mut LookupCache<'a>,
+    service: &Service,
+    pool: &'a Pool,
+    vip: IpAddr,
+) -> (BTreeMap<SocketAddr, Destination>, BTreeMap<SocketAddr, u32>) {
+    let (mut destinations, mut resting) = (BTreeMap::new(), BTreeMap::new());
+    let tiers = sorry_pools::assess_tiers(lookup, service, pool, vip);
+    let (active_tiers, inactive_tiers): (Vec<_>, Vec<_>) =
+        tiers.into_iter().partition(|tier| tier.is_active);
+    for tier in active_tiers.into_iter().chain(inactive_tiers) {
+        let weights = WeightScaler::new(lookup.state, service, &tier);
+        for assessment in tier.assessments.iter().filter(|assessment| assessment.serving) {
+            let real_server = &assessment.real_server;
+            // If a real server is in several pools, the active pool's settings apply.
+            destinations.entry(real_server.socket_addr()).or_insert_with(|| {
+                if real_server.weight == 0 && service.scheduler == Scheduler::Mh {
+                    let weight = match &assessment.suspicion {
+                        Some(suspicion) => weights.ipvs_weight(&suspicion.unsuspected),
+                        None => weights.resting_weight(assessment.inputs.listed_weight),
+                    };
+                    resting.insert(real_server.socket_addr(), weight);
+                }
+                Destination {
+                    weight: weights.ipvs_weight(real_server),
+                    method: ipvs_method(service.forwarding_to(real_server)),
+                    upper: real_server.upper_threshold,
+                    lower: real_server.lower_threshold,
+                }
+            });
+        }
+    }
+    (destinations, resting)
+}
+
+pub(super) const fn ipvs_method(forwarding: Forwarding) -> Method {
+    match forwarding {
+        Forwarding::Dr => Method::Route,
+        Forwarding::Nat => Method::Masq,
+        Forwarding::Tunnel(encapsulation) => Method::Tunnel(encapsulation),
+    }
+}

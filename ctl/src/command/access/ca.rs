@@ -1,0 +1,180 @@
+//! `lvsctl ca`.
+
+mod renewal;
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use lvsmesh_core::model::text;
+use lvsmesh_proto::v1;
+
+use crate::client::{Client, Retry};
+use crate::command::inspect::status::fetch_status;
+use crate::command::prompt::{self, Answer};
+use crate::completion_argument_kinds::Names;
+use crate::error::{Exit, Failure};
+use crate::options::Options;
+use crate::output::print_stderr;
+use crate::output::{Outcome, format_output};
+use crate::render;
+
+/// Polling interval of `--wait`.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Inspect or rotate the fleet's certificate authority.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Ca {
+    /// Show each node's certificate, its trusted CAs, and the progress of a rotation.
+    Status,
+    /// Rotate the built-in CA without downtime. The old CA stays trusted until no node needs it.
+    Rotate(Rotate),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Rotate {
+    /// Do not wait for this node. If it returns after the rotation, it must rejoin with a token. May be repeated.
+    #[arg(long, value_name = "NODE", add = Names::Nodes)]
+    without: Vec<String>,
+
+    /// Do not prompt for confirmation. There is no prompt without a terminal.
+    #[arg(short, long)]
+    yes: bool,
+
+    /// Wait until the rotation is complete.
+    #[arg(long)]
+    wait: bool,
+
+    /// Timeout for --wait. Exits with 8; the rotation continues.
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_deadline, requires = "wait")]
+    deadline: Duration,
+}
+
+fn parse_deadline(text: &str) -> Result<Duration, &'static str> {
+    text::parse_duration(text).ok_or("expected a number with a unit, such as 90s or 10m")
+}
+
+impl Ca {
+    pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let (client, format) = (options.client()?, options.format());
+        match self {
+            Self::Status => {
+                let response = list_certificates(&client).await?;
+                let table = || render::certificates::status_report(&response);
+                format_output(format, &response, table).map(Outcome::success)
+            }
+            Self::Rotate(Rotate { without, yes, wait, deadline }) => {
+                if !yes && prompt::is_in_foreground() {
+                    confirm_rotation(&client).await?;
+                }
+                let renewal = renewal::LoginRenewal::new()?;
+                let request = v1::RotateAuthorityRequest { without, renewal: renewal.csr.clone() };
+                let mut rotation = client
+                    .call_mutating(Retry::Idempotent, request, async |control, request| {
+                        control.rotate_authority(request).await
+                    })
+                    .await?;
+                if !rotation.ending.is_empty() {
+                    let names: Vec<&str> =
+                        rotation.ending.iter().map(|it| it.name.as_str()).collect();
+                    print_stderr(&format!(
+                        "these logins will stop working when the old CA is retired; replace them with `lvsctl operator create`: {}",
+                        names.join(", ")
+                    ));
+                }
+                let client = match rotation.renewed.take() {
+                    Some(login) => {
+                        wait_until_login_accepted(renewal.save_login(login, options, client)?).await
+                    }
+                    None => client,
+                };
+                if wait {
+                    wait_for_rotation(&client, &rotation.to, deadline).await?;
+                }
+                let table = || render::certificates::render_rotation_result(&rotation, wait);
+                format_output(format, &rotation, table).map(Outcome::success)
+            }
+        }
+    }
+}
+
+/// Asks before a rotation begins, and names the logins that it will end.
+async fn confirm_rotation(client: &Client) -> Result<(), Failure> {
+    if list_certificates(client).await?.rotation.is_some() {
+        return Ok(());
+    }
+    let fleet = fetch_status(client).await?.fleet;
+    let listed = client
+        .call(v1::ListOperatorsRequest {}, async |control, request| {
+            control.list_operators(request).await
+        })
+        .await?;
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    let valid = listed.operators.iter().filter(|it| u128::from(it.end_unix_ms) > now_ms);
+    let names: BTreeSet<&str> = valid.map(|it| it.name.as_str()).collect();
+    let logins = match Vec::from_iter(names).as_slice() {
+        [] => "No operator has a login.".to_owned(),
+        names => format!(
+            "The logins of {} will stop working, unless this command renews yours.",
+            names.join(", ")
+        ),
+    };
+    match prompt::ask_or_continue(&format!(
+        "This replaces the CA of fleet `{fleet}`, and ends its join tokens.\n{logins}"
+    ))? {
+        Answer::No => Err(Failure::new(Exit::Failed, "the CA was not rotated")),
+        Answer::Yes | Answer::Unattended => Ok(()),
+    }
+}
+
+/// Waits up to 30 s until an agent accepts the client's new certificate.
+async fn wait_until_login_accepted(client: Client) -> Client {
+    let started_at = Instant::now();
+    while list_certificates(&client).await.is_err()
+        && started_at.elapsed() < Duration::from_secs(30)
+    {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    client
+}
+
+async fn list_certificates(client: &Client) -> Result<v1::ListCertificatesResponse, Failure> {
+    let request = v1::ListCertificatesRequest {};
+    client.call(request, async |control, request| control.list_certificates(request).await).await
+}
+
+/// Waits until only the new CA is trusted, and prints which nodes the rotation is waiting for.
+async fn wait_for_rotation(
+    client: &Client,
+    new_ca_id: &str,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let started_at = Instant::now();
+    let mut last_printed = String::new();
+    loop {
+        let response = list_certificates(client).await?;
+        let pending = match &response.rotation {
+            Some(rotation) => render::certificates::pending_nodes_suffix(rotation),
+            None if response.nodes.iter().all(|node| has_finished_rotation(node, new_ca_id)) => {
+                return Ok(());
+            }
+            None => String::new(),
+        };
+        if started_at.elapsed() >= timeout {
+            let timeout_text = text::duration(timeout);
+            let message = format!("the CA rotation did not finish within {timeout_text}{pending}");
+            return Err(Failure::new(Exit::TimedOut, message).with_hint(
+                "the rotation continues in the background; `--without NODE` skips a node, which then has to rejoin",
+            ));
+        }
+        if !pending.is_empty() && last_printed != pending {
+            print_stderr(&format!("waiting{pending}"));
+            last_printed = pending;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Whether the node trusts only the new CA. Also true for an unreachable node, because the rotation skipped it.
+fn has_finished_rotation(node: &v1::NodeCertificate, new_ca_id: &str) -> bool {
+    !node.silent.is_empty() || node.trusts.iter().all(|authority| authority.id == new_ca_id)
+}

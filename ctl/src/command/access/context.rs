@@ -1,0 +1,111 @@
+//! `lvsctl context`: switches between the saved logins of several fleets.
+
+use serde::Serialize;
+
+use crate::completion_argument_kinds::Names;
+use crate::config::contexts::Contexts;
+use crate::config::file::ConfigFile;
+use crate::error::{Exit, Failure};
+use crate::options::Options;
+use crate::output::{Outcome, format_output};
+use crate::render;
+
+/// Switch between fleets.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Context {
+    /// List the saved contexts. The settings in config.yaml appear as the context `default`.
+    List,
+    /// Switch to a context.
+    Use {
+        /// A name from `lvsctl context list`.
+        #[arg(add = Names::Contexts)]
+        name: String,
+    },
+    /// Delete a context and its key.
+    Remove {
+        /// A name from `lvsctl context list`.
+        #[arg(add = Names::Contexts)]
+        name: String,
+    },
+}
+
+/// Returns the contexts in the current user's home directory.
+pub(crate) fn user_contexts() -> Result<Contexts, Failure> {
+    let home = crate::config::home_directory();
+    let no_home_error = || Failure::new(Exit::Failed, "cannot store contexts: HOME is not set");
+    home.as_deref().map(Contexts::in_home).ok_or_else(no_home_error)
+}
+
+impl Context {
+    #[expect(
+        clippy::unused_async,
+        reason = "every command runs like this, and others ask an agent"
+    )]
+    pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let contexts = user_contexts()?;
+        match self {
+            Self::List => list_contexts(&contexts, options),
+            Self::Use { name } => {
+                contexts.set_current(&name)?;
+                render_context_result(options, &name, format!("switched to context {name}\n"))
+            }
+            Self::Remove { name } => {
+                contexts.remove(&name)?;
+                render_context_result(options, &name, format!("removed context {name}\n"))
+            }
+        }
+    }
+}
+
+fn render_context_result(options: &Options, name: &str, text: String) -> Result<Outcome, Failure> {
+    let json = NameJson { name };
+    format_output(options.format(), &json, || text).map(Outcome::success)
+}
+
+fn list_contexts(contexts: &Contexts, options: &Options) -> Result<Outcome, Failure> {
+    let current = contexts.current_name()?;
+    let mut entries = Vec::new();
+    for name in contexts.names()? {
+        let file = contexts.read(&name)?;
+        let in_use = name == current;
+        entries.push((name, in_use, file));
+    }
+    let json = entries.iter().map(context_json).collect::<Vec<_>>();
+    let table = || {
+        let rows = entries.iter().map(|(name, in_use, file)| {
+            let ConfigFile { operator, role, cert_expires_at, endpoints, fleet, .. } = file.clone();
+            render::context::ContextRow {
+                is_current: *in_use,
+                name: name.clone(),
+                operator,
+                role,
+                expires_at: cert_expires_at,
+                endpoints: endpoints.join(", "),
+                fleet,
+            }
+        });
+        render::context::render_table(&rows.collect::<Vec<_>>(), options.format().is_wide())
+    };
+    format_output(options.format(), &json, table).map(Outcome::success)
+}
+
+#[derive(Debug, Serialize)]
+struct ContextJson<'a> {
+    name: &'a str,
+    in_use: bool,
+    fleet: &'a str,
+    operator: &'a str,
+    role: &'a str,
+    until: &'a str,
+    endpoints: &'a [String],
+}
+
+fn context_json((name, in_use, file): &(String, bool, ConfigFile)) -> ContextJson<'_> {
+    let ConfigFile { fleet, operator, role, cert_expires_at, endpoints, .. } = file;
+    ContextJson { name, in_use: *in_use, fleet, operator, role, until: cert_expires_at, endpoints }
+}
+
+#[derive(Debug, Serialize)]
+struct NameJson<'a> {
+    name: &'a str,
+}

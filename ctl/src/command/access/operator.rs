@@ -1,0 +1,216 @@
+//! `lvsctl operator`.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use lvsmesh_core::model::text::parse_duration;
+use lvsmesh_proto::v1;
+use rcgen::{CertificateParams, KeyPair};
+use serde::Serialize;
+
+use crate::client::{Client, Retry};
+use crate::command::changes::get::STALE_WARNING;
+use crate::completion_argument_kinds::Names;
+use crate::config::file::ConfigFile;
+use crate::error::{Exit, Failure};
+use crate::options::Options;
+use crate::output::{Format, Outcome, format_output};
+use crate::private_file::write_private;
+use crate::render::{self, time};
+use crate::tls::Pem;
+
+/// Manage operator certificates of the built-in CA.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Operator {
+    /// Issue an operator certificate, and write a file for `lvsctl login`.
+    Create(Create),
+    /// List the valid operator certificates.
+    List,
+    /// Revoke operator certificates, with immediate effect.
+    Revoke {
+        /// An operator's name, to revoke all their certificates, or a certificate ID.
+        #[arg(value_name = "NAME", add = Names::Operators)]
+        which: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Create {
+    /// The person or program, as shown in the history.
+    name: String,
+
+    /// The role: viewer, operator, editor or admin.
+    #[arg(long, value_name = "ROLE", add = Names::OperatorRoles)]
+    role: String,
+
+    /// Validity, such as 8h or 30d.
+    #[arg(long = "for", value_name = "DURATION", default_value = "30d", value_parser = parse_lifetime)]
+    lifetime: Duration,
+
+    /// Output file, readable only by you; `-` is standard output. Default: NAME.login.
+    #[arg(short, long, value_name = "FILE")]
+    file: Option<PathBuf>,
+
+    /// Instead, create this directory with ca.pem, cert.pem and key.pem, for programs such as Prometheus.
+    #[arg(long, value_name = "DIRECTORY", conflicts_with = "file")]
+    pem: Option<PathBuf>,
+}
+
+/// Parses a non-zero duration that may also be given in days.
+pub(crate) fn parse_lifetime(text: &str) -> Result<Duration, String> {
+    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
+    let duration = match days {
+        Some(days) => Some(Duration::from_secs(u64::from(days) * 24 * 60 * 60)),
+        None => parse_duration(text),
+    };
+    duration
+        .filter(|duration| !duration.is_zero())
+        .ok_or_else(|| format!("invalid duration `{text}`: expected a value such as 8h or 30d"))
+}
+
+impl Operator {
+    pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let (client, format) = (options.client()?, options.format());
+        match self {
+            Self::Create(args) => create_operator(&client, format, args).await,
+            Self::List => list_operators(&client, format).await,
+            Self::Revoke { which } => revoke_operator(&client, format, which).await,
+        }
+    }
+}
+
+async fn create_operator(
+    client: &Client,
+    format: Format,
+    args: Create,
+) -> Result<Outcome, Failure> {
+    let Create { name, role, lifetime, file, pem } = args;
+    let as_pem = pem.is_some();
+    let file = pem.or(file).unwrap_or_else(|| PathBuf::from(format!("{name}.login")));
+    let to_stdout = !as_pem && file == Path::new("-");
+    let display_path = file.display().to_string();
+    if !to_stdout && file.exists() {
+        return Err(Failure::new(Exit::Failed, format!("{display_path} already exists"))
+            .with_hint(if as_pem {
+                "choose a directory that does not exist yet"
+            } else {
+                "choose another file with -f"
+            }));
+    }
+    let key_error =
+        |error: rcgen::Error| Failure::new(Exit::Failed, format!("cannot generate a key: {error}"));
+    let key = KeyPair::generate().map_err(key_error)?;
+    // The private key stays on this machine. The fleet receives only the signing request.
+    let request = CertificateParams::default().serialize_request(&key).map_err(key_error)?;
+    let request = v1::CreateOperatorRequest {
+        name,
+        role,
+        lifetime_ms: u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX),
+        request: request.der().to_vec(),
+    };
+    let response = client
+        .call_mutating(Retry::Never, request, async |control, request| {
+            control.create_operator(request).await
+        })
+        .await?;
+    let operator = response.operator.unwrap_or_default();
+    let pem_files = [
+        ("ca.pem", response.authority.clone()),
+        ("cert.pem", response.certificate.clone()),
+        ("key.pem", key.serialize_pem()),
+    ];
+    let login = ConfigFile {
+        endpoints: response.endpoints,
+        ca: Some(Pem::Text(response.authority)),
+        cert: Some(Pem::Text(response.certificate)),
+        key: Some(Pem::Text(key.serialize_pem())),
+        insecure: false,
+        fleet: response.fleet,
+        operator: operator.name.clone(),
+        role: operator.role.clone(),
+        cert_expires_at: time(operator.end_unix_ms),
+    };
+    if to_stdout {
+        return Ok(Outcome::success(login.to_yaml()));
+    }
+    let written = match as_pem {
+        true => std::fs::create_dir(&file).and_then(|()| {
+            pem_files
+                .iter()
+                .try_for_each(|(name, text)| write_private(&file.join(name), text.as_bytes()))
+        }),
+        false => write_private(&file, login.to_yaml().as_bytes()),
+    };
+    written.map_err(|error| {
+        Failure::new(Exit::Failed, format!("cannot write {display_path}: {error}")).with_hint(
+            format!("revoke the certificate with `lvsctl operator revoke {}`", operator.id),
+        )
+    })?;
+    let json = Json { operator: &operator, file: &display_path };
+    format_output(format, &json, || {
+        let next_steps = match as_pem {
+            true => "It contains ca.pem, cert.pem and key.pem, readable only by you.".to_owned(),
+            false => format!(
+                "Transfer it securely to the operator's machine, and run\n\n  lvsctl login {}",
+                file.file_name().unwrap_or_default().display()
+            ),
+        };
+        format!(
+            "{display_path} contains the credentials of operator {} ({}), valid until {}. {next_steps}\n",
+            operator.name, operator.role, login.cert_expires_at
+        )
+    })
+    .map(Outcome::success)
+}
+
+async fn list_operators(client: &Client, format: Format) -> Result<Outcome, Failure> {
+    let request = v1::ListOperatorsRequest {};
+    let response = client
+        .call(request, async |control, request| control.list_operators(request).await)
+        .await?;
+    let text = format_output(format, &response.operators, || {
+        render::operator_certificates::render_table(&response.operators)
+    })?;
+    let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
+    Ok(Outcome { stderr, ..Outcome::success(text) })
+}
+
+async fn revoke_operator(
+    client: &Client,
+    format: Format,
+    name_or_id: String,
+) -> Result<Outcome, Failure> {
+    let request = v1::RevokeOperatorRequest { which: name_or_id };
+    let response = client
+        .call_mutating(Retry::Never, request, async |control, request| {
+            control.revoke_operator(request).await
+        })
+        .await?;
+    let table = || {
+        let line = |operator: &v1::Operator| {
+            format!("certificate {} of {} revoked\n", operator.id, operator.name)
+        };
+        response.operators.iter().map(line).collect()
+    };
+    format_output(format, &response.operators, table).map(Outcome::success)
+}
+
+#[derive(Debug, Serialize)]
+struct Json<'a> {
+    operator: &'a v1::Operator,
+    file: &'a str,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lifetime_accepts_days() {
+        assert_eq!(parse_lifetime("30d"), Ok(Duration::from_secs(30 * 86_400)));
+        assert_eq!(parse_lifetime("8h"), Ok(Duration::from_secs(8 * 3600)));
+        for invalid in ["0d", "d", "-1d", "30", "99999999999d"] {
+            assert!(parse_lifetime(invalid).is_err(), "{invalid}");
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! `lvsctl token`.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use lvsmesh_proto::v1;
+use serde::Serialize;
+
+use super::operator::parse_lifetime;
+use crate::client::{Client, Retry};
+use crate::command::changes::get::STALE_WARNING;
+use crate::completion_argument_kinds::Names;
+use crate::error::Failure;
+use crate::options::Options;
+use crate::output::{Format, Outcome, format_output};
+use crate::render;
+
+/// Manage join tokens.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Token {
+    /// Create a join token, and print the join command.
+    Create(Create),
+    /// List the join tokens.
+    List,
+    /// Revoke a join token. Nodes that joined with it stay.
+    Revoke {
+        /// An ID from `lvsctl token list`, or the whole token.
+        #[arg(value_parser = parse_token_id, add = Names::Tokens)]
+        id: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Create {
+    /// Roles of the joining machines: `director`, `realserver`, or both separated by a comma.
+    #[arg(long, value_name = "ROLES", value_delimiter = ',', default_value = "realserver")]
+    roles: Vec<String>,
+
+    /// How many machines may join with it.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    uses: u32,
+
+    /// Validity, such as 1h or 7d.
+    #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = parse_lifetime)]
+    lifetime: Duration,
+
+    /// Only for machines whose names match this pattern, such as web-*.
+    #[arg(long, value_name = "PATTERN", default_value = "", hide_default_value = true)]
+    name: String,
+
+    /// Only for machines in this network, such as 192.0.2.0/24.
+    #[arg(long, value_name = "NETWORK", default_value = "", hide_default_value = true)]
+    from: String,
+}
+
+/// Extracts the ID from a whole token, so that the token's secret is never sent.
+#[expect(clippy::unnecessary_wraps, reason = "a parser of arguments may fail")]
+fn parse_token_id(text: &str) -> Result<String, Infallible> {
+    let text = text.trim().to_ascii_lowercase();
+    let id = text.strip_prefix("lvsmesh-").and_then(|rest| rest.split('-').next());
+    Ok(id.unwrap_or(&text).to_owned())
+}
+
+const DIRECTOR_NOTE: &str = "note: agent.toml is not replicated. Give a new director the [track], [beat] and [notify] \
+     sections of the others,\nor add --track-process and --profile to this command. --start also starts its agent.\n";
+
+impl Token {
+    pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let (client, format) = (options.client()?, options.format());
+        match self {
+            Self::Create(args) => create_token(&client, format, args).await,
+            Self::List => list_tokens(&client, format).await,
+            Self::Revoke { id } => revoke_token(&client, format, id).await,
+        }
+    }
+}
+
+async fn create_token(client: &Client, format: Format, args: Create) -> Result<Outcome, Failure> {
+    let Create { roles, uses, lifetime, name, from } = args;
+    let request = v1::CreateTokenRequest {
+        roles,
+        uses,
+        lifetime_ms: u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX),
+        names: name,
+        from,
+    };
+    let response = client
+        .call_mutating(Retry::Never, request, async |control, request| {
+            control.create_token(request).await
+        })
+        .await?;
+    let text = format_output(format, &response, || render::token::join_command(&response))?;
+    let is_for_director = response.token.iter().flat_map(|it| &it.roles).any(|it| it == "director");
+    let stderr = if is_for_director { DIRECTOR_NOTE.to_owned() } else { String::new() };
+    Ok(Outcome { stderr, ..Outcome::success(text) })
+}
+
+async fn list_tokens(client: &Client, format: Format) -> Result<Outcome, Failure> {
+    let request = v1::ListTokensRequest {};
+    let response =
+        client.call(request, async |control, request| control.list_tokens(request).await).await?;
+    let text =
+        format_output(format, &response.tokens, || render::token::render_table(&response.tokens))?;
+    let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
+    Ok(Outcome { stderr, ..Outcome::success(text) })
+}
+
+async fn revoke_token(client: &Client, format: Format, id: String) -> Result<Outcome, Failure> {
+    let request = v1::RevokeTokenRequest { id: id.clone() };
+    client
+        .call_mutating(Retry::Never, request, async |control, request| {
+            control.revoke_token(request).await
+        })
+        .await?;
+    let json = Json { id: &id };
+    let table = || format!("token {id} revoked\n");
+    format_output(format, &json, table).map(Outcome::success)
+}
+
+#[derive(Debug, Serialize)]
+struct Json<'a> {
+    id: &'a str,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn token_argument_accepts_id_or_whole_token() {
+        for text in ["abcd2345", "lvsmesh-abcd2345-secret-pin", " LVSMESH-ABCD2345-SECRET-PIN\n"] {
+            assert_eq!(parse_token_id(text).unwrap(), "abcd2345", "{text:?}");
+        }
+    }
+}

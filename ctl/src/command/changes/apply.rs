@@ -1,0 +1,44 @@
+//! `lvsctl apply`.
+
+use std::path::PathBuf;
+
+use super::submit_revision::{ChangeOptions, ChangeRequest};
+use crate::error::Failure;
+use crate::manifest;
+use crate::options::Options;
+use crate::output::Outcome;
+
+const EXAMPLES: &str = "\
+Examples:
+  lvsctl apply -f lvs.yaml --dry-run             show what would change
+  lvsctl apply -f lvs.yaml -m 'one more server'
+  lvsctl apply -f lvs.yaml --confirm-within 5m   roll back unless you run `lvsctl confirm`
+  lvsctl apply -f lvs.yaml --drain 10m           drain removed real servers first
+  lvsctl get --revision 7 | lvsctl apply -f -    same as `lvsctl rollback 7`";
+
+/// Replace the desired state of the fleet with a document.
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Apply {
+    /// The document; `-` reads it from standard input.
+    #[arg(short, long, value_name = "FILE")]
+    file: PathBuf,
+
+    #[command(flatten)]
+    change_options: ChangeOptions,
+
+    /// Fail unless the fleet is at this revision (0: it has no document yet).
+    #[arg(long, value_name = "N")]
+    expected_revision: Option<u64>,
+}
+
+impl Apply {
+    pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let Self { file, change_options, expected_revision } = self;
+        change_options.validate()?;
+        let document = manifest::read(&file)?;
+        ChangeRequest { document, expected_revision, change_options }
+            .submit(&options.client()?, options.format())
+            .await
+    }
+}

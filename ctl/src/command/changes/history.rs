@@ -1,0 +1,94 @@
+//! `lvsctl history`.
+
+mod filter;
+
+use lvsmesh_proto::v1;
+
+use super::get::STALE_WARNING;
+use crate::client::Client;
+use crate::command::inspect::watch::WatchOption;
+use crate::error::{Exit, Failure};
+use crate::options::Options;
+use crate::output::{Format, Outcome, format_output};
+use crate::render;
+use filter::HistoryFilter;
+
+const EXAMPLES: &str = "\
+Examples:
+  lvsctl history --real-server 192.168.3.3:80    who changed this real server
+  lvsctl history --service web -n 1              the last change of a service";
+
+/// Show the revision history and the audit log.
+///
+/// JSON and YAML output has the revisions, or with --acts the audit log.
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct History {
+    /// At most this many entries.
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 20)]
+    limit: u32,
+
+    /// Show the audit log instead of revisions: drains, failovers, nodes, tokens and operators.
+    #[arg(long)]
+    acts: bool,
+
+    #[command(flatten)]
+    filter: HistoryFilter,
+
+    #[command(flatten)]
+    watch_option: WatchOption,
+}
+
+impl History {
+    pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let show = async |client: &Client, format| self.fetch_and_render(client, format).await;
+        self.watch_option.run_or_watch(options, show).await
+    }
+
+    async fn fetch_and_render(&self, client: &Client, format: Format) -> Result<Outcome, Failure> {
+        let mut response = self.fetch_history(client).await?;
+        if self.acts {
+            response.revisions.clear();
+        }
+        let max_entries = if self.limit == 0 { usize::MAX } else { self.limit as usize };
+        let is_empty = response.revisions.is_empty() && response.acts.is_empty();
+        let table = || match is_empty && self.filter.has_any_filter() {
+            true => format!("no recorded change affects {}\n", self.filter.describe_selection()),
+            false => {
+                render::history::render_history(&response.revisions, &response.acts, self.limit)
+            }
+        };
+        let text = if self.acts {
+            let acts = response.acts.iter().take(max_entries).map(|it| it.timed());
+            format_output(format, &acts.collect::<Vec<_>>(), table)?
+        } else {
+            let revisions = response.revisions.iter().take(max_entries).map(|it| it.timed());
+            format_output(format, &revisions.collect::<Vec<_>>(), table)?
+        };
+        let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
+        Ok(Outcome { stderr, ..Outcome::success(text) })
+    }
+
+    /// Fetches the history. With a filter, fetches all of it and filters on the client.
+    async fn fetch_history(&self, client: &Client) -> Result<v1::HistoryResponse, Failure> {
+        let limit = if self.filter.has_any_filter() { 0 } else { self.limit };
+        let request = v1::HistoryRequest { limit };
+        let history =
+            client.call(request, async |control, request| control.history(request).await).await?;
+        if !self.filter.has_any_filter() {
+            return Ok(history);
+        }
+        let Some(name) = &self.filter.real_server else {
+            return Ok(self.filter.filter_history(history, &[]));
+        };
+        let request = v1::StatusRequest::default();
+        let status =
+            client.call(request, async |control, request| control.status(request).await).await?;
+        if !filter::is_resolvable_real_server(name, &status.nodes) {
+            let message = format!("`{name}` is not a node, ADDRESS or ADDRESS:PORT");
+            return Err(Failure::new(Exit::NotFound, message)
+                .with_hint("`lvsctl status` lists nodes and real servers"));
+        }
+        Ok(self.filter.filter_history(history, &status.nodes))
+    }
+}

@@ -1,0 +1,221 @@
+//! Shared flow of commands that create a revision: confirm removals and outages, send the document, and wait for the rollout.
+
+mod apply_request;
+mod confirmation;
+mod drain_before_removal;
+mod own_edit;
+mod removals;
+mod wait;
+
+use lvsmesh_core::model::Document;
+use lvsmesh_proto::v1;
+use serde::Serialize;
+
+use crate::client::Client;
+use crate::error::{Exit, Failure};
+use crate::output::{Format, Outcome, format_output};
+use crate::render::pending_change;
+pub(crate) use apply_request::{
+    ChangeOptions, ChangeRequest, MAX_MESSAGE_LEN, check_message_len, check_request_len,
+    local_author, new_request_id,
+};
+pub(crate) use drain_before_removal::is_drain_revision;
+use own_edit::{Edit, OwnEdit};
+pub(crate) use wait::Wait;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RunMode {
+    DryRun,
+    Commit,
+}
+
+impl ChangeRequest {
+    /// Submits the change and renders the result. On a terminal, first prompts for confirmation if objects would be
+    /// removed, or clients would have an outage.
+    pub(crate) async fn submit(self, client: &Client, format: Format) -> Result<Outcome, Failure> {
+        self.submit_as(None, client, format).await
+    }
+
+    /// Like [`Self::submit`], for an `edit` of single objects in `base`. Its waits tolerate other edits. A conflict is
+    /// an `Err` only while nothing is committed, so that the caller may retry it.
+    pub(crate) async fn submit_edit(
+        self,
+        base: &Document,
+        edit: Edit<'_>,
+        client: &Client,
+        format: Format,
+    ) -> Result<Outcome, Failure> {
+        let waits = self.change_options.wait.is_some() || self.change_options.drain.is_some();
+        let edit = waits.then(|| OwnEdit::new(base, &self.document, edit));
+        self.submit_as(edit.as_ref(), client, format).await
+    }
+
+    async fn submit_as(
+        mut self,
+        edit: Option<&OwnEdit<'_>>,
+        client: &Client,
+        format: Format,
+    ) -> Result<Outcome, Failure> {
+        self.change_options.validate()?;
+        let known_warnings = self.confirm(client).await?;
+        let dry_run = self.change_options.dry_run;
+        let wait = Wait::prepare(client, &self.change_options).await?;
+        let drained = match self.change_options.drain.filter(|_| !dry_run) {
+            Some(timeout) => {
+                drain_before_removal::drain_removed_real_servers(client, &self, timeout).await?
+            }
+            None => None,
+        };
+        let drain_revision = drained.as_ref().map(|it| it.revision);
+        self.expected_revision = drain_revision.or(self.expected_revision);
+        let (mut response, trial) = match drained.zip(edit) {
+            None => self.send(client).await?,
+            Some((drained, edit)) => {
+                match drained.complete_edit(client, edit, &self.change_options).await {
+                    Err(failure) if failure.exit_code == Exit::Conflict => {
+                        return Ok(failed_after_commit(String::new(), &failure));
+                    }
+                    result => result?,
+                }
+            }
+        };
+        if drain_revision == Some(response.confirms) {
+            // Do not warn about confirming this command's own drain revision.
+            response.confirms = 0;
+        }
+        let mode = if dry_run { RunMode::DryRun } else { RunMode::Commit };
+        let json = Json { trial: trial.clone(), ..result_json(&response, mode) };
+        let pending_note =
+            || trial.as_ref().map(pending_change::rollback_notice).unwrap_or_default();
+        let stdout = format_output(format, &json, || {
+            render_result(&response, mode, &known_warnings) + &pending_note()
+        })?;
+        let pending = dry_run && !response.unchanged;
+        if let Some(wait) = wait {
+            let base = match (&trial, response.unchanged) {
+                // The command is repeated while its first run still awaits confirmation.
+                (Some(trial), true) => trial.back_to,
+                (None, true) => response.revision,
+                (_, false) => drain_revision.unwrap_or(response.revision).saturating_sub(1),
+            };
+            if let Err(failure) = wait.run(client, base, response.revision, edit).await {
+                return Ok(failed_after_commit(stdout, &failure));
+            }
+        }
+        Ok(Outcome::success(stdout).with_exit_code(if pending {
+            Exit::ChangesPending
+        } else {
+            Exit::Success
+        }))
+    }
+}
+
+pub(crate) fn failed_after_commit(stdout: String, failure: &Failure) -> Outcome {
+    Outcome { stdout, stderr: failure.render(), exit_code: failure.exit_code }
+}
+
+/// Renders the result of an apply, omitting `known_warnings`.
+pub(crate) fn render_result(
+    response: &v1::ApplyResponse,
+    mode: RunMode,
+    known_warnings: &[String],
+) -> String {
+    let v1::ApplyResponse { revision, unchanged, changes, .. } = response;
+    if *unchanged {
+        let confirmed = match (response.confirms, mode) {
+            (0, _) => "",
+            (_, RunMode::DryRun) => {
+                "warning: this revision is awaiting confirmation; applying the same document without --confirm-within would confirm it\n"
+            }
+            (_, RunMode::Commit) => {
+                "warning: this revision was awaiting confirmation and is now confirmed: it will not be rolled back\n"
+            }
+        };
+        return format!("revision {revision} already matches; nothing changed\n{confirmed}");
+    }
+    let new_warnings =
+        collect_warnings(response).into_iter().filter(|line| !known_warnings.contains(line));
+    let warnings: String = new_warnings.map(|line| format!("warning: {line}\n")).collect();
+    let mut text = match (mode, changes.len()) {
+        (RunMode::DryRun, 1) => {
+            format!("1 change to revision {revision} (dry run, nothing changed):\n")
+        }
+        (RunMode::DryRun, count) => {
+            format!("{count} changes to revision {revision} (dry run, nothing changed):\n")
+        }
+        (RunMode::Commit, 1) => format!("revision {revision}: 1 change\n"),
+        (RunMode::Commit, count) => format!("revision {revision}: {count} changes\n"),
+    };
+    for change in changes {
+        text += &format!("  {change}\n");
+    }
+    text + &warnings
+}
+
+fn collect_warnings(response: &v1::ApplyResponse) -> Vec<String> {
+    let confirms = (response.confirms > 0).then(|| {
+        let revision = response.confirms;
+        format!(
+            "revision {revision} is awaiting confirmation: a change without --confirm-within also confirms it"
+        )
+    });
+    response.warnings.iter().cloned().chain(confirms).collect()
+}
+
+/// JSON and YAML output of a change.
+#[derive(Debug, Serialize)]
+pub(crate) struct Json {
+    #[serde(flatten)]
+    answer: v1::ApplyResponse,
+    dry_run: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trial: Option<v1::Trial>,
+}
+
+pub(crate) fn result_json(response: &v1::ApplyResponse, mode: RunMode) -> Json {
+    Json {
+        answer: v1::ApplyResponse { warnings: collect_warnings(response), ..response.clone() },
+        dry_run: mode == RunMode::DryRun,
+        trial: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn apply_response(changes: &[&str]) -> v1::ApplyResponse {
+        let changes = changes.iter().map(|&change| change.to_owned()).collect();
+        v1::ApplyResponse { revision: 7, changes, ..Default::default() }
+    }
+
+    #[test]
+    fn apply_output_lists_changes_and_new_warnings() {
+        let one_change = apply_response(&["services/web: scheduler wlc -> rr"]);
+        assert_eq!(
+            render_result(&one_change, RunMode::Commit, &[]),
+            "revision 7: 1 change\n  services/web: scheduler wlc -> rr\n"
+        );
+        assert_eq!(
+            render_result(&one_change, RunMode::DryRun, &[]),
+            "1 change to revision 7 (dry run, nothing changed):\n  services/web: scheduler wlc -> rr\n"
+        );
+        let two_changes = apply_response(&["a: added", "b: removed"]);
+        assert_eq!(
+            render_result(&two_changes, RunMode::Commit, &[]),
+            "revision 7: 2 changes\n  a: added\n  b: removed\n"
+        );
+        let warned = v1::ApplyResponse { warnings: vec!["x: beware".to_owned()], ..two_changes };
+        assert!(
+            render_result(&warned, RunMode::Commit, &[])
+                .ends_with("  b: removed\nwarning: x: beware\n")
+        );
+        let filtered = render_result(&warned, RunMode::Commit, &["x: beware".to_owned()]);
+        assert!(filtered.ends_with("  b: removed\n"), "{filtered}");
+        for mode in [RunMode::Commit, RunMode::DryRun] {
+            let unchanged_response = v1::ApplyResponse { unchanged: true, ..warned.clone() };
+            let text = render_result(&unchanged_response, mode, &[]);
+            assert_eq!(text, "revision 7 already matches; nothing changed\n");
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! Commands that speak keepalived's and ipvsadm's formats.
+
+pub(crate) mod export;
+pub(crate) mod import;
+pub(crate) mod snmp;

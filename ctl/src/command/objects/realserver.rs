@@ -1,0 +1,360 @@
+//! `lvsctl realserver`.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::str::FromStr;
+
+use lvsmesh_core::model::Listen;
+use lvsmesh_core::model::text::is_name;
+use lvsmesh_core::model::{Document, PoolSource, RealServer};
+use lvsmesh_proto::v1;
+
+use super::edit_object_fields::submit_edit;
+use crate::client::Client;
+use crate::command::changes::submit_revision::ChangeOptions;
+use crate::completion_argument_kinds::Names;
+use crate::error::{Exit, Failure};
+use crate::options::Options;
+use crate::output::Outcome;
+
+const EXAMPLES: &str = "\
+Examples:
+  lvsctl realserver add 192.168.3.4:80 --pool web
+  lvsctl realserver set 192.168.3.3 --weight 0             no new connections
+  lvsctl realserver set 192.168.3.3:80 --weight 3 --pool web
+  lvsctl realserver remove 192.168.3.3 --drain 10m         after its connections have ended";
+
+/// Add, change or remove one real server.
+#[derive(Debug, clap::Subcommand)]
+#[command(after_help = EXAMPLES)]
+pub(crate) enum Realserver {
+    /// Add a real server to a pool.
+    Add(Add),
+    /// Change a real server's weight; 0 gets no new connections.
+    #[command(after_help = EXAMPLES)]
+    Set(Set),
+    /// Remove a real server from its pools.
+    Remove(Remove),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Add {
+    /// ADDRESS or ADDRESS:PORT. The default port is the service's.
+    #[arg(value_name = "ADDRESS[:PORT]")]
+    which: RealServerRef,
+
+    /// The pool.
+    #[arg(long, value_name = "NAME", add = Names::Pools)]
+    pool: String,
+
+    /// The weight.
+    #[arg(short, long, value_name = "N", default_value_t = 1)]
+    weight: u32,
+
+    #[command(flatten)]
+    change_options: ChangeOptions,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Set {
+    #[command(flatten)]
+    selector: RealServerSelector,
+
+    /// The weight.
+    #[arg(short, long, value_name = "N")]
+    weight: u32,
+
+    #[command(flatten)]
+    change_options: ChangeOptions,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Remove {
+    #[command(flatten)]
+    selector: RealServerSelector,
+
+    #[command(flatten)]
+    change_options: ChangeOptions,
+}
+
+/// Selects real servers that are listed in the document.
+#[derive(Clone, Debug, clap::Args)]
+struct RealServerSelector {
+    /// A node's name or ADDRESS, for all its ports, or ADDRESS:PORT.
+    #[arg(value_name = "REAL SERVER", add = Names::RealServers)]
+    which: RealServerRef,
+
+    /// Only in this pool. Default: all pools that list it.
+    #[arg(long, value_name = "NAME", add = Names::Pools)]
+    pool: Option<String>,
+}
+
+/// A real server argument: an address, an address with a port, or a node name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum RealServerRef {
+    Address(IpAddr),
+    AddressAndPort(SocketAddr),
+    Node(String),
+}
+
+impl FromStr for RealServerRef {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if let Ok(address) = text.parse::<IpAddr>() {
+            return Ok(Self::Address(address));
+        }
+        match text.parse() {
+            Ok(socket_addr) => Ok(Self::AddressAndPort(socket_addr)),
+            Err(_) if is_name(text) => Ok(Self::Node(text.to_owned())),
+            Err(_) => Err(
+                "expected a node's name, ADDRESS or ADDRESS:PORT, such as 192.168.3.3:80 or [fd00::3]:80",
+            ),
+        }
+    }
+}
+
+impl fmt::Display for RealServerRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Address(address) => address.fmt(f),
+            Self::AddressAndPort(socket_addr) => socket_addr.fmt(f),
+            Self::Node(name) => name.fmt(f),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum RealServerChange {
+    SetWeight(u32),
+    Remove,
+}
+
+impl Realserver {
+    pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        match self {
+            Self::Add(Add { which: target, pool, weight, change_options }) => {
+                let description = format!("add {target} to pool {pool}");
+                submit_edit(options, change_options, &description, |document| {
+                    add_real_server(document, &target, &pool, weight)
+                })
+                .await
+            }
+            Self::Set(Set { selector, weight, change_options }) => {
+                let description = format!("weight of {} to {weight}", selector.which);
+                let change = RealServerChange::SetWeight(weight);
+                selector.submit_change(options, change_options, &description, change).await
+            }
+            Self::Remove(Remove { selector, change_options }) => {
+                let description = format!("remove {}", selector.which);
+                selector
+                    .submit_change(options, change_options, &description, RealServerChange::Remove)
+                    .await
+            }
+        }
+    }
+}
+
+async fn fetch_node_addresses(client: &Client, name: &str) -> Result<Vec<IpAddr>, Failure> {
+    let request = v1::StatusRequest::default();
+    let status =
+        client.call(request, async |control, request| control.status(request).await).await?;
+    let node = status.nodes.iter().find(|node| node.name == name).ok_or_else(|| {
+        Failure::new(Exit::NotFound, format!("node `{name}` not found"))
+            .with_hint("`lvsctl node list` lists the nodes")
+    })?;
+    Ok(node.addresses.iter().filter_map(|address| address.parse().ok()).collect())
+}
+
+fn add_real_server(
+    document: &Document,
+    target: &RealServerRef,
+    pool: &str,
+    weight: u32,
+) -> Result<Document, Failure> {
+    let new = match target {
+        RealServerRef::Address(address) => {
+            RealServer::new(*address, default_port(document, pool), weight)
+        }
+        RealServerRef::AddressAndPort(socket_addr) => {
+            RealServer::new(socket_addr.ip(), socket_addr.port(), weight)
+        }
+        RealServerRef::Node(name) => {
+            let message = format!("`{name}` is not an address");
+            return Err(
+                Failure::usage(message).with_hint("`lvsctl node list` shows the nodes' addresses")
+            );
+        }
+    };
+    let mut document = document.clone();
+    let Some(target_pool) = document.pools.iter_mut().find(|one| one.name == pool) else {
+        return Err(Failure::new(Exit::NotFound, format!("pool `{pool}` not found")));
+    };
+    let PoolSource::Listed(listed) = &mut target_pool.source else {
+        let message = format!("the real servers of {pool} come from service discovery");
+        return Err(Failure::new(Exit::Failed, message).with_hint("add it in the discovery source"));
+    };
+    if listed.iter().any(|one| one.socket_addr() == new.socket_addr()) {
+        let message = format!("pool `{pool}` already lists {target}");
+        return Err(Failure::new(Exit::Failed, message)
+            .with_hint("change its weight with `lvsctl realserver set`"));
+    }
+    listed.push(new);
+    Ok(document)
+}
+
+/// Returns the port of the pool's first real server, or else of its first service. Port 0 keeps the client's
+/// destination port.
+fn default_port(document: &Document, pool: &str) -> u16 {
+    let listed = document.pool(pool).and_then(|pool| match &pool.source {
+        PoolSource::Listed(listed) => listed.first().map(|first| first.port),
+        PoolSource::Discovery(_) => None,
+    });
+    let service = document.services.iter().find(|service| service.pool == pool);
+    listed.unwrap_or(match service.map(|service| &service.listen) {
+        Some(Listen::Port { port, .. }) => *port,
+        Some(Listen::Mark { .. }) | None => 0,
+    })
+}
+
+impl RealServerSelector {
+    /// Applies `change` to the selected real servers and submits the document.
+    async fn submit_change(
+        &self,
+        options: &Options,
+        change_options: ChangeOptions,
+        description: &str,
+        change: RealServerChange,
+    ) -> Result<Outcome, Failure> {
+        change_options.validate()?;
+        let addresses = match &self.which {
+            RealServerRef::Node(name) => fetch_node_addresses(&options.client()?, name).await?,
+            RealServerRef::Address(_) | RealServerRef::AddressAndPort(_) => vec![],
+        };
+        let edit = |document: &Document| self.edit_document(document, &addresses, change);
+        submit_edit(options, change_options, description, edit).await
+    }
+
+    /// Returns a copy of `document` with the selected real servers changed or removed. `addresses` are the addresses of
+    /// the selected node, if any.
+    fn edit_document(
+        &self,
+        document: &Document,
+        addresses: &[IpAddr],
+        change: RealServerChange,
+    ) -> Result<Document, Failure> {
+        let is_selected = |real_server: &RealServer| match &self.which {
+            RealServerRef::Address(address) => real_server.address == *address,
+            RealServerRef::AddressAndPort(socket_addr) => real_server.socket_addr() == *socket_addr,
+            RealServerRef::Node(_) => addresses.contains(&real_server.address),
+        };
+        let mut document = document.clone();
+        let (mut found, mut discovered) = (false, Vec::new());
+        for pool in &mut document.pools {
+            if self.pool.as_ref().is_some_and(|name| *name != pool.name) {
+                continue;
+            }
+            match &mut pool.source {
+                PoolSource::Discovery(_) => discovered.push(pool.name.clone()),
+                PoolSource::Listed(listed) => {
+                    found |= listed.iter().any(is_selected);
+                    match change {
+                        RealServerChange::SetWeight(weight) => listed
+                            .iter_mut()
+                            .filter(|real_server| is_selected(real_server))
+                            .for_each(|real_server| real_server.weight = weight),
+                        RealServerChange::Remove => {
+                            listed.retain(|real_server| !is_selected(real_server));
+                        }
+                    }
+                }
+            }
+        }
+        if found {
+            return Ok(document);
+        }
+        let target = &self.which;
+        let failure = Failure::new(
+            Exit::NotFound,
+            match &self.pool {
+                None => format!("no pool lists {target}"),
+                Some(pool) if document.pool(pool).is_none() => format!("pool `{pool}` not found"),
+                Some(pool) => format!("pool `{pool}` does not list {target}"),
+            },
+        );
+        Err(match discovered.as_slice() {
+            [] => failure.with_hint("`lvsctl status` shows the real servers"),
+            names => failure.with_hint(format!(
+                "the real servers of {} come from service discovery: change them in the source",
+                names.join(", ")
+            )),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lvsmesh_core::model::Pool;
+
+    use super::*;
+
+    fn sample_document() -> Document {
+        let real = |last, port| RealServer::new([192, 0, 2, last].into(), port, 1);
+        Document {
+            pools: vec![
+                Pool::new("web", vec![real(3, 80), real(3, 81), real(4, 80)]),
+                Pool::new("mail", vec![real(3, 80)]),
+            ],
+            ..Document::default()
+        }
+    }
+
+    fn weights_by_pool(document: &Document) -> Vec<Vec<u32>> {
+        let listed = document.pools.iter().map(|pool| match &pool.source {
+            PoolSource::Listed(all) => all.iter().map(|one| one.weight).collect(),
+            PoolSource::Discovery(_) => vec![],
+        });
+        listed.collect()
+    }
+
+    #[test]
+    fn selected_real_servers_are_reweighted_or_removed() {
+        let edit = |which: &str, pool: Option<&str>, change| {
+            let (which, pool) = (which.parse().unwrap(), pool.map(ToOwned::to_owned));
+            let addresses = [[192, 0, 2, 4].into()];
+            let document = RealServerSelector { which, pool }.edit_document(
+                &sample_document(),
+                &addresses,
+                change,
+            );
+            document.map(|document| weights_by_pool(&document)).map_err(|failure| failure.message)
+        };
+        let set = |which: &str, pool| edit(which, pool, RealServerChange::SetWeight(0));
+        assert_eq!(set("192.0.2.3", None), Ok(vec![vec![0, 0, 1], vec![0]]));
+        assert_eq!(set("192.0.2.3:80", Some("web")), Ok(vec![vec![0, 1, 1], vec![1]]));
+        assert_eq!(set("192.0.2.9", None), Err("no pool lists 192.0.2.9".into()));
+        assert_eq!(set("192.0.2.3", Some("wbe")), Err("pool `wbe` not found".into()));
+        assert_eq!(set("web-1", None), Ok(vec![vec![1, 1, 0], vec![1]]), "it is 192.0.2.4");
+        let remove = |which: &str, pool| edit(which, pool, RealServerChange::Remove);
+        assert_eq!(remove("192.0.2.3", None), Ok(vec![vec![1], vec![]]));
+        assert_eq!(remove("192.0.2.3:81", Some("web")), Ok(vec![vec![1, 1], vec![1]]));
+        assert!("192.0.2".parse::<RealServerRef>().is_err());
+        assert_eq!(
+            "[2001:db8::3]:80".parse::<RealServerRef>().unwrap().to_string(),
+            "[2001:db8::3]:80"
+        );
+    }
+
+    #[test]
+    fn duplicate_or_invalid_real_server_is_not_added() {
+        let added = |which: &str, pool: &str| {
+            let document = add_real_server(&sample_document(), &which.parse().unwrap(), pool, 3);
+            document.map(|document| weights_by_pool(&document)).map_err(|failure| failure.message)
+        };
+        assert_eq!(added("192.0.2.4:80", "mail"), Ok(vec![vec![1, 1, 1], vec![1, 3]]));
+        let duplicate = added("192.0.2.3:80", "mail").unwrap_err();
+        assert_eq!(duplicate, "pool `mail` already lists 192.0.2.3:80");
+        assert_eq!(added("192.0.2.4:80", "mial").unwrap_err(), "pool `mial` not found");
+        assert_eq!(added("web-1", "mail").unwrap_err(), "`web-1` is not an address");
+    }
+}

@@ -1,0 +1,7 @@
+//! Commands that move traffic or change the membership.
+
+pub(crate) mod drain;
+pub(crate) mod failover;
+pub(crate) mod node;
+pub(crate) mod overrides;
+pub(crate) mod upgrade;

@@ -1,0 +1,490 @@
+//! Waits until drained real servers have no connections, and prints the progress.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use lvsmesh_core::command::Announcement;
+use lvsmesh_core::kernel_diff::ServiceKey;
+use lvsmesh_proto::v1;
+
+use crate::client::Client;
+use crate::error::{Exit, Failure};
+use crate::output::print_stderr;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time for the last handshakes to complete. Until then, IPVS counts a new connection as inactive, like a closed one.
+const HANDSHAKE_TIME: Duration = Duration::from_millis(500);
+
+/// Time after a director's agent stops until its route has expired and the router has moved its traffic elsewhere.
+const ROUTE_EXPIRY: Duration = Duration::from_secs(7);
+
+/// Tracks the directors of routed VIP groups that report no route state, for example because their agent is down.
+#[derive(Debug, Default)]
+struct UnknownDirectors {
+    unknown_since_by_director: BTreeMap<String, Instant>,
+    /// Directors that, when last counted, had connections that no sync daemon copies. While such a connection is idle,
+    /// no other director sees it.
+    with_unsynced_connections: BTreeSet<String>,
+}
+
+impl UnknownDirectors {
+    /// Records which directors in `groups` report no route state. Returns those of them that may still have
+    /// connections, because the kernel keeps forwarding without its agent.
+    fn update(&mut self, groups: &[&v1::RoutedStatus], now: Instant) -> BTreeSet<String> {
+        let (previous, mut maybe_active) =
+            (std::mem::take(&mut self.unknown_since_by_director), BTreeSet::new());
+        for group in groups {
+            for route in group.directors.iter().filter(|route| route.route().is_none()) {
+                let since = previous.get(&route.director).copied().unwrap_or(now);
+                self.unknown_since_by_director.insert(route.director.clone(), since);
+                if now - since < ROUTE_EXPIRY
+                    || !group.has_ready_director()
+                    || self.with_unsynced_connections.contains(&route.director)
+                {
+                    maybe_active.insert(route.director.clone());
+                }
+            }
+        }
+        maybe_active
+    }
+
+    fn set_has_unsynced_connections(&mut self, director: &str, has_connections: bool) {
+        if has_connections {
+            self.with_unsynced_connections.insert(director.to_owned());
+        } else {
+            self.with_unsynced_connections.remove(director);
+        }
+    }
+}
+
+/// The directors' remaining connections to the drained real servers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct OpenConnections {
+    director_names: String,
+    connections: u64,
+    persistence_templates: u64,
+    /// Whether a director still gives one of the servers a weight.
+    is_scheduled: bool,
+    /// Whether the counts include routed groups without a sync daemon.
+    includes_unsynced: bool,
+    /// Unreachable directors that may have more connections.
+    uncounted_directors: BTreeSet<String>,
+}
+
+/// Waits until the directors that carry traffic have applied a drain. Before that, an idle moment proves nothing.
+/// Returns what is left of `timeout`.
+pub(super) async fn wait_until_unscheduled(
+    client: &Client,
+    drained: &[String],
+    services: &[v1::IpvsService],
+    timeout: Duration,
+) -> Result<Duration, Failure> {
+    let drained: BTreeSet<&str> = drained.iter().map(String::as_str).collect();
+    let (started_at, mut unknown_directors) = (Instant::now(), UnknownDirectors::default());
+    loop {
+        let count =
+            count_fleet_connections(client, &drained, services, &mut unknown_directors).await;
+        tokio::time::sleep(HANDSHAKE_TIME).await;
+        let remaining = timeout.saturating_sub(started_at.elapsed());
+        match (count.map(|it| it.is_scheduled), remaining.is_zero()) {
+            (Some(false), _) | (None, true) => return Ok(remaining),
+            (Some(true), true) => {
+                return Err(Failure::new(
+                    Exit::TimedOut,
+                    "a director still gives the real server new connections",
+                )
+                .with_hint(
+                    "it stays drained; `lvsctl explain SERVICE` shows each director's weight",
+                ));
+            }
+            (Some(true) | None, false) => {}
+        }
+    }
+}
+
+/// Waits until no director that carries traffic has a connection to the `drained` real servers. Counts only `services`,
+/// or all services if that is empty. On timeout, returns the remaining connections.
+///
+/// # Errors
+///
+/// Fails if the connections could never be counted before the timeout.
+pub(crate) async fn wait_until_drained(
+    client: &Client,
+    drained: &[String],
+    services: &[v1::IpvsService],
+    timeout: Duration,
+) -> Result<Option<OpenConnections>, Failure> {
+    let drained: BTreeSet<&str> = drained.iter().map(String::as_str).collect();
+    let started_at = Instant::now();
+    let (mut last, mut unknown_directors) = (None, UnknownDirectors::default());
+    loop {
+        // Counting fails while the VIPs are moving.
+        if let Some(remaining) =
+            count_fleet_connections(client, &drained, services, &mut unknown_directors).await
+        {
+            if !remaining.may_have_connections() {
+                return Ok(None);
+            }
+            if last.as_ref() != Some(&remaining) {
+                print_stderr(&format!("remaining: {}", format_connections(&remaining)));
+                if last.is_none() && remaining.includes_unsynced {
+                    print_stderr(
+                        "without `fleet.ipvs.sync`, a connection that the router has moved to another director is counted as remaining until its IPVS entry expires",
+                    );
+                }
+                if last.is_none() {
+                    print_stderr(
+                        "`lvsctl ipvs conns` shows the state of the remaining connections; with direct routing, a connection that the real server has reset counts until it expires",
+                    );
+                }
+                last = Some(remaining);
+            }
+        }
+        if started_at.elapsed() >= timeout {
+            let uncounted_error = || {
+                Failure::new(
+                    Exit::TimedOut,
+                    "cannot count the remaining connections: a director that carries traffic did not respond",
+                )
+                .with_hint("the real server stays drained; `lvsctl vip status` shows the directors")
+            };
+            return last.map(Some).ok_or_else(uncounted_error);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Counts connections to the `drained` real servers on the holders and on the directors of routed VIP groups. Skips
+/// other entries, which are stale because the VIPs have moved away.
+async fn count_fleet_connections(
+    client: &Client,
+    drained: &BTreeSet<&str>,
+    services: &[v1::IpvsService],
+    unknown_directors: &mut UnknownDirectors,
+) -> Option<OpenConnections> {
+    let status = client
+        .call(v1::StatusRequest::default(), async |control, request| control.status(request).await)
+        .await
+        .ok()?;
+    let groups: Vec<&v1::RoutedStatus> = status.vips.iter().flat_map(|vip| &vip.routed).collect();
+    let routed: BTreeSet<&String> = groups.iter().flat_map(|it| &it.ipvs_services).collect();
+    let count_on_node = async |node: &str, is_routed: bool| {
+        let request = v1::ListIpvsRequest { node: node.to_owned() };
+        let mut table = client
+            .call(request, async |control, request| control.list_ipvs(request).await)
+            .await
+            .ok()?;
+        table.services.retain(|it| {
+            ServiceKey::try_from(it).is_ok_and(|key| routed.contains(&key.to_string())) == is_routed
+        });
+        remove_services_of_other_holders(&mut table, &status.vips);
+        let count = count_table_connections(&table, drained, services);
+        // A drain does not change the weights of unmanaged services.
+        let foreign: Vec<&String> =
+            status.nodes.iter().filter(|it| it.name == node).flat_map(|it| &it.foreign).collect();
+        table.services.retain(|it| {
+            ServiceKey::try_from(it).is_ok_and(|key| !foreign.contains(&&key.to_string()))
+        });
+        let is_scheduled = count_table_connections(&table, drained, services).is_scheduled;
+        Some(OpenConnections { is_scheduled, ..count })
+    };
+    let uncounted_directors = unknown_directors.update(&groups, Instant::now());
+    if status.vips.is_empty() || lacks_needed_holder(&status, drained) {
+        return None;
+    }
+    // A drained director may keep a spare route, but its entries are stale.
+    let routes = groups.iter().flat_map(|group| {
+        group.directors.iter().filter(|it| !(it.drained && group.has_ready_director()))
+    });
+    let announcing = routes
+        .filter(|it| it.route().is_some_and(|route| route.announcement != Announcement::Withdrawn));
+    let sync = groups.iter().any(|it| it.sync);
+    let mut counts = Vec::new();
+    for director in announcing.map(|it| it.director.as_str()).collect::<BTreeSet<_>>() {
+        let count = count_on_node(director, true).await?;
+        unknown_directors
+            .set_has_unsynced_connections(director, !sync && count.may_have_connections());
+        counts.push(count);
+    }
+    let mut is_scheduled = counts.iter().any(|it| it.is_scheduled);
+    if sync {
+        // With connection sync, each director has a copy of all connections.
+        counts = counts
+            .into_iter()
+            .max_by_key(|it| it.connections + it.persistence_templates)
+            .into_iter()
+            .collect();
+    }
+    let includes_unsynced = !sync && counts.iter().any(OpenConnections::may_have_connections);
+    let held = status.vips.iter().filter(|vip| vip.routed.is_none() && !vip.holder.is_empty());
+    let holders: BTreeSet<&str> = held.map(|vip| vip.holder.as_str()).collect();
+    for holder in holders {
+        counts.push(count_on_node(holder, false).await?);
+    }
+    is_scheduled |= counts.iter().any(|it| it.is_scheduled);
+    counts.retain(OpenConnections::may_have_connections);
+    let directors: BTreeSet<&str> = counts.iter().map(|it| it.director_names.as_str()).collect();
+    Some(OpenConnections {
+        director_names: Vec::from_iter(directors).join(", "),
+        connections: counts.iter().map(|it| it.connections).sum(),
+        persistence_templates: counts.iter().map(|it| it.persistence_templates).sum(),
+        is_scheduled,
+        includes_unsynced,
+        uncounted_directors,
+    })
+}
+
+/// Whether a VIP group that may have connections to the `drained` real servers has no holder. With named failover sets,
+/// only the groups whose services list one of those servers count.
+fn lacks_needed_holder(status: &v1::StatusResponse, drained: &BTreeSet<&str>) -> bool {
+    let has_named_sets = status.vips.iter().any(|vip| !vip.failover_set.is_empty());
+    let uses_drained = |vip: &v1::VipStatus| {
+        status.services.iter().filter(|service| service.vip == vip.name).any(|service| {
+            let sorry_servers = service.sorry.iter().flat_map(|sorry| &sorry.real_servers);
+            let mut servers = service.real_servers.iter().chain(sorry_servers);
+            servers.any(|server| drained.contains(server.address.as_str()))
+        })
+    };
+    status.vips.iter().any(|vip| vip.lacks_holder() && (!has_named_sets || uses_drained(vip)))
+}
+
+/// Removes the services of the VIP groups that another director holds.
+fn remove_services_of_other_holders(table: &mut v1::ListIpvsResponse, vips: &[v1::VipStatus]) {
+    let v1::ListIpvsResponse { node, services, groups, .. } = table;
+    let elsewhere: BTreeSet<&String> =
+        vips.iter().filter(|vip| vip.holder != *node).map(|vip| &vip.name).collect();
+    services.retain(|service| {
+        let group = ServiceKey::try_from(service).ok().and_then(|key| groups.get(&key.to_string()));
+        group.is_none_or(|group| !elsewhere.contains(group))
+    });
+}
+
+/// Formats the counts, such as `12 connections and 3 persistence templates on lvs-1`.
+pub(crate) fn format_connections(remaining: &OpenConnections) -> String {
+    let plural = |count: u64, noun: &str| match count {
+        0 => None,
+        1 => Some(format!("1 {noun}")),
+        count => Some(format!("{count} {noun}s")),
+    };
+    let parts = [
+        plural(remaining.connections, "connection"),
+        plural(remaining.persistence_templates, "persistence template"),
+    ];
+    let parts: Vec<String> = parts.into_iter().flatten().collect();
+    let known = (!parts.is_empty())
+        .then(|| format!("{} on {}", parts.join(" and "), remaining.director_names));
+    let unknown = remaining
+        .uncounted_directors
+        .iter()
+        .map(|name| format!("an unknown number on {name}, whose agent is unreachable"));
+    known.into_iter().chain(unknown).collect::<Vec<_>>().join("; ")
+}
+
+impl OpenConnections {
+    fn may_have_connections(&self) -> bool {
+        self.connections > 0
+            || self.persistence_templates > 0
+            || !self.uncounted_directors.is_empty()
+    }
+}
+
+/// Counts one director's open connections to the `drained` real servers. Inactive entries count only for UDP, where the
+/// kernel reports every flow as inactive; for TCP they are closing. Templates count because a persistent client may
+/// reconnect.
+fn count_table_connections(
+    table: &v1::ListIpvsResponse,
+    drained: &BTreeSet<&str>,
+    services: &[v1::IpvsService],
+) -> OpenConnections {
+    const UDP: u32 = 17;
+    let mut remaining =
+        OpenConnections { director_names: table.node.clone(), ..OpenConnections::default() };
+    let key = |service| ServiceKey::try_from(service).ok();
+    let is_selected =
+        |service| services.is_empty() || services.iter().any(|it| key(it) == key(service));
+    for service in table.services.iter().filter(|service| is_selected(service)) {
+        for destination in &service.destinations {
+            let v1::IpvsDestination { address, port, active, inactive, persistent, .. } =
+                destination;
+            let endpoint = match address.contains(':') {
+                true => format!("[{address}]:{port}"),
+                false => format!("{address}:{port}"),
+            };
+            if drained.contains(endpoint.as_str()) {
+                let datagrams = if service.protocol == UDP { *inactive } else { 0 };
+                remaining.connections += u64::from(*active) + u64::from(datagrams);
+                remaining.persistence_templates += u64::from(*persistent);
+                remaining.is_scheduled |= destination.weight > 0;
+            }
+        }
+    }
+    remaining
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn routed_group(states: [&str; 2]) -> v1::RoutedStatus {
+        let directors = states.iter().enumerate().map(|(index, state)| v1::DirectorRoute {
+            director: format!("lvs-{index}"),
+            state: (*state).to_owned(),
+            exported: "yes".to_owned(),
+            ..Default::default()
+        });
+        v1::RoutedStatus { directors: directors.collect(), ..Default::default() }
+    }
+
+    #[test]
+    fn unreachable_director_blocks_drain_until_its_route_expired_and_another_is_ready() {
+        let (mut unknown, start) = (UnknownDirectors::default(), Instant::now());
+        for (second, states, is_counted) in [
+            (0, ["ready", "unknown"], true),
+            (7, ["ready", "unknown"], false),
+            (8, ["spare", "unknown"], true),
+            (9, ["spare", "spare"], false),
+            (10, ["ready", "unknown"], true),
+        ] {
+            let group = routed_group(states);
+            let now = start + Duration::from_secs(second);
+            assert_eq!(
+                unknown.update(&[&group], now).contains("lvs-1"),
+                is_counted,
+                "at {second} s"
+            );
+        }
+    }
+
+    #[test]
+    fn unreachable_director_blocks_drain_after_route_expiry_when_it_had_connections() {
+        let (mut unknown, start) = (UnknownDirectors::default(), Instant::now());
+        let group = routed_group(["ready", "unknown"]);
+        unknown.update(&[&group], start);
+        for has_connections in [true, false] {
+            unknown.set_has_unsynced_connections("lvs-1", has_connections);
+            let uncounted = unknown.update(&[&group], start + ROUTE_EXPIRY);
+            assert_eq!(uncounted.contains("lvs-1"), has_connections);
+        }
+    }
+
+    #[test]
+    fn set_without_a_holder_blocks_only_the_drain_of_its_own_servers() {
+        let vip = |name: &str, holder: &str| v1::VipStatus {
+            name: name.into(),
+            failover_set: name.into(),
+            holder: holder.into(),
+            ..Default::default()
+        };
+        let servers = |address: &str| {
+            vec![v1::RealServerStatus { address: address.into(), ..Default::default() }]
+        };
+        let service = |vip: &str, address: &str, sorry: &str| v1::ServiceStatus {
+            vip: vip.into(),
+            real_servers: servers(address),
+            sorry: vec![v1::SorryStatus { real_servers: servers(sorry), ..Default::default() }],
+            ..Default::default()
+        };
+        let status = v1::StatusResponse {
+            vips: vec![vip("web", "lvs-1"), vip("db", "")],
+            services: vec![
+                service("web", "192.0.2.3:80", "192.0.2.4:80"),
+                service("db", "192.0.2.5:80", "192.0.2.6:80"),
+            ],
+            ..Default::default()
+        };
+        let is_blocked = |server: &str| lacks_needed_holder(&status, &BTreeSet::from([server]));
+        assert_eq!(
+            ["192.0.2.3:80", "192.0.2.5:80", "192.0.2.6:80"].map(is_blocked),
+            [false, true, true]
+        );
+    }
+
+    #[test]
+    fn each_service_is_counted_only_on_the_holder_of_its_group() {
+        let vips = [("web", "lvs-1"), ("db", "lvs-2")].map(|(name, holder)| v1::VipStatus {
+            name: name.into(),
+            holder: holder.into(),
+            ..Default::default()
+        });
+        let service = |port| v1::IpvsService {
+            protocol: 6,
+            address: "192.0.2.9".into(),
+            port,
+            ..Default::default()
+        };
+        let group = |port, name: &str| {
+            (ServiceKey::try_from(&service(port)).unwrap().to_string(), name.to_owned())
+        };
+        for (node, expected) in [("lvs-1", [80, 25]), ("lvs-2", [3306, 25])] {
+            let mut table = v1::ListIpvsResponse {
+                node: node.into(),
+                services: [80, 3306, 25].map(service).into(),
+                groups: [group(80, "web"), group(3306, "db")].into(),
+                ..Default::default()
+            };
+            remove_services_of_other_holders(&mut table, &vips);
+            assert_eq!(table.services.iter().map(|it| it.port).collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
+    fn open_count_includes_active_connections_udp_flows_and_persistence_templates() {
+        let destination = |address: &str, [active, inactive, persistent]: [u32; 3]| {
+            let address = address.to_owned();
+            v1::IpvsDestination {
+                address,
+                port: 80,
+                active,
+                inactive,
+                persistent,
+                ..Default::default()
+            }
+        };
+        let table = |protocol| v1::ListIpvsResponse {
+            node: "lvs-1".into(),
+            services: vec![v1::IpvsService {
+                protocol,
+                destinations: vec![
+                    destination("192.0.2.3", [2, 30, 1]),
+                    destination("2001:db8::3", [4, 0, 0]),
+                ],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let remaining = |protocol, drained: &str| {
+            count_table_connections(&table(protocol), &BTreeSet::from([drained]), &[])
+        };
+        #[rustfmt::skip]
+        let cases = [
+            (remaining(6, "192.0.2.3:80"),       "2 connections and 1 persistence template on lvs-1"),
+            (remaining(17, "192.0.2.3:80"),      "32 connections and 1 persistence template on lvs-1"),
+            (remaining(6, "[2001:db8::3]:80"),   "4 connections on lvs-1"),
+        ];
+        for (remaining, expected) in cases {
+            assert_eq!(format_connections(&remaining), expected);
+        }
+        assert!(!remaining(6, "192.0.2.3:81").may_have_connections());
+
+        let service = |port| v1::IpvsService {
+            protocol: 6,
+            address: "192.0.2.9".into(),
+            port,
+            ..Default::default()
+        };
+        for (port, is_counted) in [(80, true), (81, false)] {
+            let mut table = table(6);
+            table.services[0] = v1::IpvsService {
+                destinations: table.services[0].destinations.clone(),
+                ..service(80)
+            };
+            let remaining = count_table_connections(
+                &table,
+                &BTreeSet::from(["192.0.2.3:80"]),
+                &[service(port)],
+            );
+            assert_eq!(remaining.may_have_connections(), is_counted, "{port}");
+        }
+    }
+}

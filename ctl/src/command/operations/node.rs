@@ -1,0 +1,269 @@
+//! `lvsctl node`.
+
+use lvsmesh_proto::v1;
+use serde::Serialize;
+
+use crate::client::{Client, Retry};
+use crate::command::inspect::status::fetch_status;
+use crate::command::inspect::watch::WatchOption;
+use crate::command::objects::vip::is_left_to_external_master;
+use crate::command::prompt;
+use crate::completion_argument_kinds::Names;
+use crate::error::{Exit, Failure};
+use crate::options::Options;
+use crate::output::{Format, Outcome, format_output};
+use crate::render::{self, node_description};
+
+/// List, describe or remove nodes, or declare one down.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Node {
+    /// List the nodes of the fleet.
+    List(WatchOption),
+
+    /// Show a node's state, tracked items and warnings.
+    Describe {
+        /// The node.
+        #[arg(add = Names::Nodes)]
+        name: String,
+    },
+    /// Check whether a node can be shut down without an outage.
+    ///
+    /// Exits with 0 if it can, and with 3 if it cannot or if there is an outage already.
+    #[command(after_help = "Example:\n  lvsctl node can-stop lvs-2 && ssh lvs-2 reboot")]
+    CanStop {
+        /// The node.
+        #[arg(add = Names::Nodes)]
+        name: String,
+    },
+    /// Let the survivor of a pair accept changes until the other director returns.
+    ///
+    /// Run it on the survivor, after making sure that the other director is powered off or its agent is stopped. That
+    /// director catches up and becomes the standby when it returns. Never run it on both directors.
+    Down {
+        /// The director that is down.
+        #[arg(add = Names::Nodes)]
+        name: String,
+
+        /// Do not ask for confirmation.
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Permanently remove a node from the fleet.
+    Remove {
+        /// The node's name.
+        #[arg(add = Names::Nodes)]
+        name: String,
+
+        /// Do not ask for confirmation.
+        #[arg(short, long)]
+        yes: bool,
+
+        /// Remove an unreachable node of a pair without a quorum. Run it on the other node, after making sure that
+        /// the unreachable one is powered off. Also removes a holder whose standbys cannot serve.
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+impl Node {
+    pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        match self {
+            Self::List(watch) => watch.run_or_watch(options, list_nodes).await,
+            Self::Describe { name } => {
+                describe_node(&options.client()?, options.format(), &name).await
+            }
+            Self::CanStop { name } => {
+                check_can_stop(&options.client()?, options.format(), &name).await
+            }
+            Self::Down { name, yes } => {
+                declare_down(&options.client()?, options.format(), name, yes).await
+            }
+            Self::Remove { name, yes, force } => {
+                remove_node(&options.client()?, options.format(), name, yes, force).await
+            }
+        }
+    }
+}
+
+async fn list_nodes(client: &Client, format: Format) -> Result<Outcome, Failure> {
+    let status = fetch_status(client).await?;
+    format_output(format, &status.nodes, || {
+        render::node::render_table(&status.nodes, format.is_wide())
+    })
+    .map(Outcome::success)
+}
+
+async fn describe_node(client: &Client, format: Format, name: &str) -> Result<Outcome, Failure> {
+    let status = fetch_status(client).await?;
+    let node = find_node(&status, name)?;
+    let json = DescriptionJson {
+        node,
+        holds: node_description::held_groups(&status, node),
+        causes: node_description::causes_of(&status, node),
+    };
+    format_output(format, &json, || node_description::render(&status, node)).map(Outcome::success)
+}
+
+async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<Outcome, Failure> {
+    let status = fetch_status(client).await?;
+    let node = find_node(&status, name)?;
+    let outage = node.stop_outage.clone().unwrap_or_default();
+    let unheld_vip = status.vips.iter().find(|vip| vip.lacks_holder());
+    let reason = unheld_vip.map_or(outage, |vip| match vip.routed {
+        Some(_) => render::routed_vips::unserved_message(vip),
+        // That master may run on the node.
+        None if is_left_to_external_master(vip) => {
+            format!("VIP group {} depends on a VRRP master outside the fleet", vip.name)
+        }
+        None => format!("VIP group {} already has no holder", vip.name),
+    });
+    let json = CanStopJson { name, can_stop: reason.is_empty(), reason: &reason };
+    let text = format_output(format, &json, || match reason.as_str() {
+        "" => format!("{name} can be stopped\n"),
+        reason => format!("{name} cannot be stopped without an outage: {reason}\n"),
+    })?;
+    let warnings = Vec::from_iter(
+        Some(node.stop_warning.clone()).filter(|it| !it.is_empty() && reason.is_empty()),
+    );
+    Ok(Outcome::success(text).with_warnings(&warnings).with_exit_code(if reason.is_empty() {
+        Exit::Success
+    } else {
+        Exit::Degraded
+    }))
+}
+
+async fn declare_down(
+    client: &Client,
+    format: Format,
+    name: String,
+    yes: bool,
+) -> Result<Outcome, Failure> {
+    if !yes {
+        let status = fetch_status(client).await?;
+        find_node(&status, &name)?;
+        if !confirm_down(&name, &status.answered_by)? {
+            return Err(Failure::new(Exit::Failed, format!("node `{name}` was not declared down")));
+        }
+    }
+    let request = v1::DeclareNodeDownRequest { name: name.clone() };
+    // A retry could reach the other side of a partition.
+    let response = client
+        .call_mutating(Retry::Never, request, async |control, request| {
+            control.declare_node_down(request).await
+        })
+        .await?;
+    let survivor = &response.survivor;
+    let json = DownJson { name: &name, answer: &response };
+    let text = format_output(format, &json, || match response.unchanged {
+        true => format!("{survivor} is the only voter, and already accepts changes\n"),
+        false => format!("{survivor} accepts changes alone; {name} catches up when it returns\n"),
+    })?;
+    Ok(Outcome::success(text))
+}
+
+fn confirm_down(name: &str, survivor: &str) -> Result<bool, Failure> {
+    prompt::confirm(
+        &format!("declaring node `{name}` down is safe only if it is not running"),
+        &format!(
+            "{survivor} will accept changes without {name}. If somebody does the same on {name}, the changes of one \
+             of them are lost.\nIs {name} powered off, or its agent stopped? [y/N] "
+        ),
+    )
+}
+
+async fn remove_node(
+    client: &Client,
+    format: Format,
+    name: String,
+    yes: bool,
+    force: bool,
+) -> Result<Outcome, Failure> {
+    if !yes {
+        let status = fetch_status(client).await?;
+        find_node(&status, &name)?;
+        if !confirm_removal(&name, &status.fleet)? {
+            return Err(Failure::new(Exit::Failed, format!("node `{name}` was not removed")));
+        }
+    }
+    let request = v1::RemoveNodeRequest { name: name.clone() };
+    let response = client
+        .call_mutating(Retry::Never, request, async |control, request| {
+            if force {
+                control.force_remove_node(request).await
+            } else {
+                control.remove_node(request).await
+            }
+        })
+        .await?;
+    let json = RemovedJson { name: &name, answer: &response };
+    let text = format_output(format, &json, || {
+        let pools_note = match response.pools.as_slice() {
+            [] => String::new(),
+            pools => {
+                format!("still listed in pool {}, where it gets no traffic\n", pools.join(", "))
+            }
+        };
+        let route_warning = match response.still_announced.as_slice() {
+            [] => String::new(),
+            groups => format!(
+                "warning: the node's agent was unreachable, so it may announce a spare (backup) route to VIP group {} until you run `lvs-agent leave` on it\n",
+                groups.join(", ")
+            ),
+        };
+        format!(
+            "node `{name}` (id {}) was removed; run `lvs-agent leave` on it to clean up its kernel state\n{route_warning}{pools_note}",
+            response.id
+        )
+    })?;
+    Ok(Outcome::success(text))
+}
+
+fn find_node<'a>(
+    status: &'a v1::StatusResponse,
+    name: &str,
+) -> Result<&'a v1::NodeStatus, Failure> {
+    if let Some(node) = status.nodes.iter().find(|node| node.name == name) {
+        return Ok(node);
+    }
+    let names: Vec<&str> = status.nodes.iter().map(|node| node.name.as_str()).collect();
+    Err(Failure::new(Exit::NotFound, format!("node `{name}` not found"))
+        .with_hint(format!("the fleet has {}", names.join(", "))))
+}
+
+fn confirm_removal(name: &str, fleet: &str) -> Result<bool, Failure> {
+    prompt::confirm(
+        &format!("removing node `{name}` is permanent: it will no longer vote or get traffic"),
+        &format!(
+            "This permanently removes node `{name}` from fleet `{fleet}`: it will no longer vote, hold VIPs, or get traffic as a real server.\nRemove it? [y/N] "
+        ),
+    )
+}
+
+#[derive(Debug, Serialize)]
+struct DescriptionJson<'a> {
+    #[serde(flatten)]
+    node: &'a v1::NodeStatus,
+    holds: Vec<&'a str>,
+    causes: Vec<&'a v1::Cause>,
+}
+
+#[derive(Debug, Serialize)]
+struct CanStopJson<'a> {
+    name: &'a str,
+    can_stop: bool,
+    reason: &'a str,
+}
+
+#[derive(Debug, Serialize)]
+struct DownJson<'a> {
+    name: &'a str,
+    #[serde(flatten)]
+    answer: &'a v1::DeclareNodeDownResponse,
+}
+
+#[derive(Debug, Serialize)]
+struct RemovedJson<'a> {
+    name: &'a str,
+    #[serde(flatten)]
+    answer: &'a v1::RemoveNodeResponse,
+}

@@ -1,0 +1,72 @@
+//! `lvsctl upgrade`.
+
+use lvsmesh_proto::v1;
+
+use crate::client::{Client, Retry};
+use crate::command::changes::submit_revision::local_author;
+use crate::command::inspect::status::fetch_status;
+use crate::command::prompt;
+use crate::error::{Exit, Failure};
+use crate::options::Options;
+use crate::output::{Outcome, format_output};
+use crate::render::upgrade as render;
+
+/// Follow a rolling upgrade, and finalize it.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Upgrade {
+    /// Show each node's version, the cluster version, and the features that need finalizing.
+    Status,
+    /// Enable the new version's features. Nodes cannot be downgraded to a release without them afterwards.
+    Finalize {
+        /// Do not prompt for confirmation. There is no prompt without a terminal.
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+impl Upgrade {
+    pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let (client, format) = (options.client()?, options.format());
+        let status = fetch_upgrade_status(&client).await?;
+        let Self::Finalize { yes } = self else {
+            let table = || render::render_upgrade_status(&status);
+            let text = format_output(format, &render::json(&status), table)?;
+            return Ok(Outcome::success(text).with_warnings(&status.warnings));
+        };
+        let (from, to) = (status.cluster_version, status.latest);
+        let asks = from < to && !yes && prompt::is_interactive();
+        if asks {
+            let fleet = fetch_status(&client).await?.fleet;
+            let warnings: String =
+                status.warnings.iter().map(|line| format!("warning: {line}\n")).collect();
+            let question = format!(
+                "{warnings}This raises the cluster version of fleet `{fleet}` from {from} to {to}. \
+                 Nodes cannot be downgraded afterwards.\nFinalize the upgrade? [y/N] "
+            );
+            if !prompt::ask_yes_no(&question)? {
+                return Err(Failure::new(Exit::Failed, "nothing was changed"));
+            }
+        }
+        let request = v1::FinalizeUpgradeRequest { unverified_author: local_author() };
+        let v1::FinalizeUpgradeResponse { from, to } = client
+            .call_mutating(Retry::Idempotent, request, async |control, request| {
+                control.finalize_upgrade(request).await
+            })
+            .await?;
+        let json = v1::FinalizeUpgradeResponse { from, to };
+        let table = || match from == to {
+            true => format!("the cluster version is already {to}; nothing changed\n"),
+            false => format!(
+                "cluster version raised from {from} to {to}; nodes can no longer be downgraded\n"
+            ),
+        };
+        let outcome = Outcome::success(format_output(format, &json, table)?);
+        Ok(if asks { outcome } else { outcome.with_warnings(&status.warnings) })
+    }
+}
+
+async fn fetch_upgrade_status(client: &Client) -> Result<v1::GetUpgradeResponse, Failure> {
+    client
+        .call(v1::GetUpgradeRequest {}, async |control, request| control.get_upgrade(request).await)
+        .await
+}
