@@ -24,7 +24,7 @@ pub(crate) use changes::change_trace::Traces;
 pub(crate) use changes::pending_change::ChangeHandles;
 use server::control_service::ControlService;
 use server::grpc_health::HealthService;
-pub use server::handler_state::Handles;
+pub(crate) use server::handler_state::Handles;
 use server::large_requests::LimitLargeRequests;
 use server::peer_service::PeerService;
 pub(crate) use traffic::push_pool_members::PoolSync;
@@ -63,7 +63,7 @@ pub enum ServerError {
 
 /// The gRPC server's bound listeners.
 #[derive(Debug)]
-pub struct Api {
+pub(crate) struct Api {
     listener: TcpListener,
     local_socket: Option<LocalSocket>,
 }
@@ -74,7 +74,7 @@ impl Api {
     /// # Errors
     ///
     /// If the address cannot be bound, usually because it is in use.
-    pub async fn bind(address: SocketAddr) -> Result<Self, ServerError> {
+    pub(crate) async fn bind(address: SocketAddr) -> Result<Self, ServerError> {
         let listener = TcpListener::bind(address)
             .await
             .map_err(|source| ServerError::Bind { address, source })?;
@@ -84,7 +84,7 @@ impl Api {
     /// Adds a Unix socket in `run_dir` for local operators. A failure is logged, and the agent continues without the
     /// socket.
     #[must_use]
-    pub fn with_local_socket(self, run_dir: &Path) -> Self {
+    pub(crate) fn with_local_socket(self, run_dir: &Path) -> Self {
         let local_socket = LocalSocket::bind(run_dir)
             .map_err(|error| {
                 let run_dir = run_dir.display();
@@ -99,7 +99,7 @@ impl Api {
     /// # Errors
     ///
     /// If the certificates are unusable or the listener fails.
-    pub async fn serve(
+    pub(crate) async fn serve(
         self,
         handles: Handles,
         prometheus_routes: axum::Router,
@@ -179,11 +179,10 @@ impl Api {
                 server(server::anonymous_callers::server_builder(), authorization).add_service(
                     peer_with_limit(server::anonymous_callers::MAX_REQUEST_LEN.into()),
                 );
-            let incoming = incoming_connections::tls_connections_with_reserve(
-                self.listener,
-                credentials.clone(),
-                |from| is_member_address(&handles, from),
-            );
+            let incoming =
+                incoming_connections::tls_connections(self.listener, credentials.clone(), |from| {
+                    is_member_address(&handles, from)
+                });
             let (certified, anonymous) = server::anonymous_callers::split(incoming);
             let serve_anonymous =
                 anonymous_server.serve_with_incoming_shutdown(anonymous, shutdown.cancelled());

@@ -27,22 +27,24 @@ use lvsmesh_common::text::{NOT_UTF_8, Text, Unreadable, file};
 use lvsmesh_core::kernel_target::Interfaces;
 use lvsmesh_core::model::{NodeName, Role, text as words};
 
-pub use check_programs::Checks;
+pub(crate) use check_programs::Checks;
 use errors::{AddressError, DurationError, KeyError, ValueError};
 pub use join::Join;
 pub(crate) use join::derived_keys_path;
-pub use lease_timing::Beat;
-pub use notify::{Ensure, NotifyScript};
-pub use routing_daemon::RoutingDaemon;
+pub(crate) use lease_timing::Beat;
+pub(crate) use notify::NotifyScript;
+pub(crate) use routing_daemon::RoutingDaemon;
 pub use script::Script;
-pub use telemetry::{LogFormat, Telemetry};
+pub(crate) use telemetry::LogFormat;
+pub use telemetry::Telemetry;
 pub use toml_reader::Fault;
 use toml_reader::{Section, parse_bool, parse_string};
-pub use track::{Process, Target, Track, Tracker};
+pub use track::Process;
+pub(crate) use track::{Target, Track, Tracker};
 use value_parsers::{
     duration_parser_with_min, parse_absolute_path, parse_command, parse_name, parse_string_list,
 };
-pub use web_ui::PageNames;
+pub(crate) use web_ui::PageNames;
 
 /// The commented file that `--print-default-config` prints.
 pub const DEFAULT: &str = include_str!("../../deploy/config/agent.toml");
@@ -280,7 +282,7 @@ impl Config {
 
     /// Returns the keepalived-style instance name that notify scripts receive for a VIP group.
     #[must_use]
-    pub fn instance<'a>(&'a self, group: &'a str) -> &'a str {
+    pub(crate) fn instance<'a>(&'a self, group: &'a str) -> &'a str {
         self.notify_instances.get(group).map_or(group, String::as_str)
     }
 

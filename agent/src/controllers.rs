@@ -10,25 +10,25 @@
 //! [`vip_handover`] performs a planned failover: for an operator, for [`failback`] and [`director_ranking`], and when
 //! the holder's agent stops.
 
-pub mod auto_rollback;
-pub mod cluster_event_recorder;
-pub mod director_ranking;
+pub(crate) mod auto_rollback;
+pub(crate) mod cluster_event_recorder;
+pub(crate) mod director_ranking;
 pub(crate) mod divergence;
 pub mod election_priority;
-pub mod failback;
-pub mod failover_readiness;
-pub mod failover_trace;
-pub mod hash_scheduler_sync;
-pub mod local_journal_commit;
+pub(crate) mod failback;
+pub(crate) mod failover_readiness;
+pub(crate) mod failover_trace;
+pub(crate) mod hash_scheduler_sync;
+pub(crate) mod local_journal_commit;
 pub(crate) mod mandatory_tracking;
-pub mod membership;
-pub mod override_expiry;
+pub(crate) mod membership;
+pub(crate) mod override_expiry;
 pub(crate) mod peer_paths;
-pub mod real_server_readiness;
+pub(crate) mod real_server_readiness;
 pub(crate) mod release_trace;
 pub(crate) mod routing_rollback;
 pub(crate) mod set_authority;
 pub(crate) mod sole_voter_consent;
 pub(crate) mod trial_observer;
-pub mod uplinks;
-pub mod vip_handover;
+pub(crate) mod uplinks;
+pub(crate) mod vip_handover;

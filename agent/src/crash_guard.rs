@@ -18,10 +18,10 @@ mod process;
 mod protocol;
 mod shared_memory;
 
-pub use liveness_lock::LOCK;
-pub use process::{GuardFault, main};
-pub use protocol::{Credentials, Goodbye, Line, Vip};
-pub use shared_memory::SharedMemory;
+pub use process::main;
+pub use protocol::{Credentials, Vip};
+pub(crate) use protocol::{Goodbye, Line};
+pub(crate) use shared_memory::SharedMemory;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -97,14 +97,14 @@ impl Guard {
     }
 
     /// Gives the guard the credentials that it needs to send RELINQUISH for this node.
-    pub fn set_credentials(&self, credentials: Credentials) {
+    pub(crate) fn set_credentials(&self, credentials: Credentials) {
         let mut state = self.lock_state();
         state.send_line(Line::Lease(credentials.clone()));
         state.credentials = Some(credentials);
     }
 
     /// Sets the addresses of the voters' lease sockets, to which the guard sends RELINQUISH if the agent dies.
-    pub fn set_voter_addresses(&self, peers: BTreeSet<SocketAddr>) {
+    pub(crate) fn set_voter_addresses(&self, peers: BTreeSet<SocketAddr>) {
         let mut state = self.lock_state();
         for removed in state.voter_addresses.difference(&peers).copied().collect::<Vec<_>>() {
             state.send_line(Line::Unpeer(removed));
@@ -116,14 +116,14 @@ impl Guard {
     }
 
     /// Makes the guard start checking whether the lease thread hangs. Call it after [`SharedMemory::set_holding`].
-    pub fn start_hang_detection(&self) {
+    pub(crate) fn start_hang_detection(&self) {
         let mut state = self.lock_state();
         state.hang_detection_started = true;
         state.send_line(Line::Watch);
     }
 
     /// Registers that VIP groups may have routes, rules or devices, which the guard removes if the agent dies.
-    pub fn register_vip_routing(&self) {
+    pub(crate) fn register_vip_routing(&self) {
         let mut state = self.lock_state();
         if !std::mem::replace(&mut state.may_have_vip_routing, true) {
             state.send_line(Line::Routing);
@@ -131,7 +131,7 @@ impl Guard {
     }
 
     /// Sets the priority-0 adverts that the guard sends for a claimed group if the agent dies.
-    pub fn register_priority_zero_adverts(&self, group: &str, adverts: Vec<Goodbye>) {
+    pub(crate) fn register_priority_zero_adverts(&self, group: &str, adverts: Vec<Goodbye>) {
         self.unregister_priority_zero_adverts(group);
         let mut state = self.lock_state();
         for advert in &adverts {
@@ -141,7 +141,7 @@ impl Guard {
     }
 
     /// Unregisters the priority-0 adverts of a group that is no longer advertised.
-    pub fn unregister_priority_zero_adverts(&self, group: &str) {
+    pub(crate) fn unregister_priority_zero_adverts(&self, group: &str) {
         let mut state = self.lock_state();
         if state.priority_zero_adverts.remove(group).is_some() {
             state.send_line(Line::Quiet(group.to_owned()));
@@ -149,7 +149,7 @@ impl Guard {
     }
 
     /// Registers VIPs that the guard removes from their interfaces if the agent dies.
-    pub fn register_vips(&self, vips: impl IntoIterator<Item = Vip>) {
+    pub(crate) fn register_vips(&self, vips: impl IntoIterator<Item = Vip>) {
         let mut state = self.lock_state();
         for vip in vips {
             if state.vips.insert(vip) {
@@ -159,7 +159,7 @@ impl Guard {
     }
 
     /// Unregisters VIPs that the agent has removed from their interfaces.
-    pub fn unregister_vips(&self, vips: impl IntoIterator<Item = Vip>) {
+    pub(crate) fn unregister_vips(&self, vips: impl IntoIterator<Item = Vip>) {
         let mut state = self.lock_state();
         for vip in vips {
             if state.vips.remove(&vip) {
@@ -169,7 +169,7 @@ impl Guard {
     }
 
     /// Registers that the egress filter protects this interface.
-    pub fn register_filtered_interface(&self, ifindex: u32) {
+    pub(crate) fn register_filtered_interface(&self, ifindex: u32) {
         let mut state = self.lock_state();
         if state.filtered_interfaces.insert(ifindex) {
             state.send_line(Line::Gate(ifindex));
@@ -177,7 +177,7 @@ impl Guard {
     }
 
     /// Registers that the egress filter no longer protects this interface.
-    pub fn unregister_filtered_interface(&self, ifindex: u32) {
+    pub(crate) fn unregister_filtered_interface(&self, ifindex: u32) {
         let mut state = self.lock_state();
         if state.filtered_interfaces.remove(&ifindex) {
             state.send_line(Line::Ungate(ifindex));
@@ -185,7 +185,7 @@ impl Guard {
     }
 
     /// Sets the IPVS services to remove if the agent dies: those of held VIPs on a director that is also a real server.
-    pub fn set_services_to_remove(&self, services: &BTreeSet<ServiceKey>) {
+    pub(crate) fn set_services_to_remove(&self, services: &BTreeSet<ServiceKey>) {
         let mut state = self.lock_state();
         for key in state.services.difference(services).copied().collect::<Vec<_>>() {
             state.send_line(Line::Unserve(key));
@@ -201,7 +201,7 @@ impl Guard {
     /// # Errors
     ///
     /// If the process cannot be started; the next call tries again.
-    pub fn restart_if_dead(&self) -> io::Result<()> {
+    pub(crate) fn restart_if_dead(&self) -> io::Result<()> {
         let mut state = self.lock_state();
         if let Some((child, _)) = &mut state.process {
             let Some(status) = child.try_wait()? else { return Ok(()) };
@@ -309,6 +309,6 @@ fn enlarge_pipe(pipe: &ChildStdin) {
 /// # Errors
 ///
 /// If the lock file cannot be opened, or the old guard still holds the lock after `timeout` (kind `TimedOut`).
-pub fn wait_for_previous_guard(run_dir: &Path, timeout: Duration) -> io::Result<()> {
+pub(crate) fn wait_for_previous_guard(run_dir: &Path, timeout: Duration) -> io::Result<()> {
     liveness_lock::acquire_guard_lock(run_dir, timeout).map(drop)
 }

@@ -13,13 +13,13 @@ mod http;
 mod kubernetes;
 mod local_results;
 mod nacos;
-pub mod push_queue;
+pub(crate) mod push_queue;
 mod push_source;
 mod real_server_connections;
 mod source;
 #[cfg(test)]
 mod tests;
-pub mod warnings;
+pub(crate) mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -80,20 +80,9 @@ struct SourceContext<U> {
     connection_tracker: U,
 }
 
-/// Runs the pools' discovery sources while this node is the leader or a holder, until `shutdown` is cancelled.
-pub async fn run(
-    fleet: FleetHandle,
-    warnings: SourceWarnings,
-    push_queues: PushQueues,
-    secrets: Secrets,
-    shutdown: CancellationToken,
-) {
-    let checks = OnDemandChecks::default();
-    run_with_checks(fleet, warnings, push_queues, secrets, checks, shutdown).await;
-}
-
-/// Like [`run`], and probes the real servers that keep serving after they have left their source.
-pub(crate) async fn run_with_checks(
+/// Runs the pools' discovery sources while this node is the leader or a holder, until `shutdown` is cancelled. `checks`
+/// probes the real servers that keep serving after they have left their source.
+pub(crate) async fn run(
     fleet: FleetHandle,
     warnings: SourceWarnings,
     push_queues: PushQueues,

@@ -5,11 +5,11 @@
 
 mod agent_self_check;
 mod capabilities;
-pub mod disk;
+pub(crate) mod disk;
 mod firewall;
 mod forwarding;
 mod large_packets;
-pub mod listen_addresses;
+pub(crate) mod listen_addresses;
 mod other_agents;
 pub(crate) mod own_addresses;
 mod routes;

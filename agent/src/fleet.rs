@@ -9,10 +9,10 @@
 //! | [`reports`] | what the nodes report about themselves, and what follows from it |
 //! | `sets` | the holders and moves of failover sets |
 
-pub mod calls;
-pub mod changes;
-pub mod handle;
-pub mod local;
-pub mod membership;
+pub(crate) mod calls;
+pub(crate) mod changes;
+pub(crate) mod handle;
+pub(crate) mod local;
+pub(crate) mod membership;
 pub mod reports;
 pub(crate) mod sets;

@@ -14,19 +14,19 @@ pub(crate) mod last_checks;
 pub(crate) mod on_demand;
 mod pending_results;
 mod probe;
-pub mod probe_server;
+pub(crate) mod probe_server;
 mod remote_probe;
 mod running_probes;
 pub(crate) mod saved_failures;
 mod second_opinion;
-pub mod slow_start;
+pub(crate) mod slow_start;
 mod source_address;
-pub mod standby_probing;
+pub(crate) mod standby_probing;
 mod tcp_probe;
 mod tcp_self_connect;
 #[cfg(test)]
 mod tests;
-pub mod track;
+pub(crate) mod track;
 pub(crate) mod trying;
 
 use std::time::Duration;
@@ -42,9 +42,9 @@ use super::fleet::changes::leader_task::{self, Proposer};
 use crate::fleet::changes::served_state::{Observer, ServedState, Servers};
 use crate::fleet::local::local_service_health::CheckProgress;
 use crate::raft::Applied;
-pub use checks::CheckResources;
+pub(crate) use checks::CheckResources;
 use checks::Checks;
-pub use command::AllowedPrograms;
+pub(crate) use command::AllowedPrograms;
 use hinted_probes::HintedProbes;
 use pending_results::Progress;
 use running_probes::InFlight;
@@ -60,7 +60,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Runs health checks and proposes the changes while this node is the leader, is the holder or is detached from the
 /// log, until `shutdown` is cancelled. Publishes the checks without a result to `progress`.
-pub async fn run(
+pub(crate) async fn run(
     served_state: ServedState,
     resources: CheckResources,
     progress: watch::Sender<CheckProgress>,

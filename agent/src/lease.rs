@@ -44,17 +44,19 @@ mod thread;
 mod vip_group;
 mod work_budget;
 
-pub use advert_mismatch::Reason;
-pub use commands::{LeaseCommand, LeaseInputs, LeaseReceiver, WithoutQuorum, queue};
-pub use config::{LeaseStartError, LeaseThreadConfig};
-pub use counters::Counters;
-pub use egress_filter::remove_egress_filters;
+pub(crate) use advert_mismatch::Reason;
+pub use commands::queue;
+pub(crate) use commands::{LeaseCommand, LeaseInputs, WithoutQuorum};
+pub(crate) use config::{LeaseStartError, LeaseThreadConfig};
+pub(crate) use egress_filter::remove_egress_filters;
 pub(crate) use failover_timing::Release;
-pub use failover_timing::Takeover;
+pub(crate) use failover_timing::Takeover;
 pub use handle::LeaseHandle;
 pub(crate) use listening_sockets::ListeningSockets;
-pub use realtime::{Demotion, RealTimeHandle};
-pub use status::{FilterFault, Foreign, LeaseStatus, Tenure, Unleased};
+pub(crate) use realtime::Demotion;
+pub use realtime::RealTimeHandle;
+pub(crate) use status::FilterFault;
+pub use status::{LeaseStatus, Tenure, Unleased};
 pub use thread::spawn;
 pub(crate) use vip_group::DisplayMac;
 

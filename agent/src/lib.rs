@@ -48,7 +48,7 @@
 //! | [`config`] | `agent.toml` |
 //! | `blocking` | runs parsers and file reads off the runtime's workers |
 
-pub mod api;
+pub(crate) mod api;
 pub mod app;
 pub mod arguments;
 mod blocking;
@@ -56,23 +56,23 @@ pub mod config;
 pub mod controllers;
 pub mod crash_guard;
 mod data_path;
-pub mod discovery;
+pub(crate) mod discovery;
 pub mod doctor;
 pub mod external_clients;
 #[cfg(test)]
 mod fixtures;
 pub mod fleet;
-pub mod health;
+pub(crate) mod health;
 pub mod lease;
 pub mod metrics;
 pub mod node;
-pub mod notify;
+pub(crate) mod notify;
 pub mod pki;
 pub mod raft;
 pub mod reconcile;
 mod routed_vips;
 pub mod scripts;
-pub mod service_registration;
+pub(crate) mod service_registration;
 pub mod setup;
 pub mod status;
 pub mod telemetry;

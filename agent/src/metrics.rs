@@ -2,13 +2,13 @@
 //!
 //! Samples are read on demand from the state that the agent's components publish.
 
-pub mod endpoint;
+pub(crate) mod endpoint;
 mod fleet_state;
 pub(crate) mod fleet_status;
 mod probes;
 mod routed_vips;
 mod sample;
-pub mod scrape_targets;
+pub(crate) mod scrape_targets;
 mod traffic;
 
 pub use fleet_status::{cause_samples, director_samples, state_samples};
@@ -41,7 +41,7 @@ use fleet_state::{
     discovery_samples, node_ready_samples, real_server_up_samples, service_verdict_samples,
     sorry_pool_samples, suspect_samples,
 };
-pub use sample::Sample;
+pub(crate) use sample::Sample;
 use sample::{bool_sample, count_sample, labelled_sample, value_sample};
 pub use traffic::Traffic;
 
@@ -78,14 +78,14 @@ pub struct Sources {
 
 impl Sources {
     /// Refreshes the IPVS counters and the fleet's status. Call this before taking samples.
-    pub async fn refresh_traffic(&self) {
+    pub(crate) async fn refresh_traffic(&self) {
         let state = Arc::clone(&self.raft.state.borrow().state);
         let node = self.raft.status.borrow().id;
         tokio::join!(self.traffic.refresh(&state, node), self.status.refresh());
     }
 
     /// Refreshes the IPVS counters periodically until `shutdown` is cancelled.
-    pub async fn run_traffic_refresh(self, shutdown: CancellationToken) {
+    pub(crate) async fn run_traffic_refresh(self, shutdown: CancellationToken) {
         let mut ticker = interval(TRAFFIC_REFRESH_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let refresh_loop = async {

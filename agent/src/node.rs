@@ -3,9 +3,9 @@
 
 pub(crate) mod expiry_pause;
 pub mod identity;
-pub mod listening_sockets;
+pub(crate) mod listening_sockets;
 pub mod owned_kernel_objects;
-pub mod private_file;
+pub(crate) mod private_file;
 pub(crate) mod removal_record;
 pub mod sandbox_paths;
 pub(crate) mod spare_records;

@@ -1,13 +1,13 @@
 //! The built-in certificate authority: join tokens, issuing, renewal and rotation of certificates and lease keys.
 
 pub mod anonymous_client;
-pub mod ca_replacement;
-pub mod handle;
-pub mod issuer;
+pub(crate) mod ca_replacement;
+pub(crate) mod handle;
+pub(crate) mod issuer;
 pub(crate) mod join_response;
 pub mod join_token;
-pub mod key_store;
-pub mod lease_key_sync;
-pub mod lease_keyring;
-pub mod renewal;
-pub mod rotation;
+pub(crate) mod key_store;
+pub(crate) mod lease_key_sync;
+pub(crate) mod lease_keyring;
+pub(crate) mod renewal;
+pub(crate) mod rotation;

@@ -10,14 +10,14 @@
 //!         send_directive    └─▶ transport ═ Peer.Raft ═▶ peers
 //! ```
 
-pub mod applied_index;
+pub(crate) mod applied_index;
 mod command_name;
 mod disk_health;
 mod driver;
 mod error;
 mod handle;
 mod inbox;
-pub mod initial_log;
+pub(crate) mod initial_log;
 pub mod node;
 mod sole_voter_record;
 mod state_machine;
@@ -29,12 +29,12 @@ use std::path::Path;
 use std::thread::JoinHandle;
 
 use applied_index::AppliedIndex;
-pub use disk_health::clear_regressed;
+pub(crate) use disk_health::clear_regressed;
 pub(crate) use disk_health::is_regressed;
-pub use driver::{NotifyLease, Outbound};
-pub use error::{BadBatch, ProposeError, RaftError};
-pub use handle::RaftHandle;
-pub use inbox::Directive;
+pub(crate) use driver::{NotifyLease, Outbound};
+pub(crate) use error::{ProposeError, RaftError};
+pub(crate) use handle::RaftHandle;
+pub(crate) use inbox::Directive;
 use lvsmesh_core::state::State;
 use state_machine::StateMachine;
 pub use status::{Applied, RaftStatus};

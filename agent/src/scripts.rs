@@ -10,8 +10,8 @@ mod runner;
 #[cfg(test)]
 mod tests;
 
-pub use client::Runner;
+pub(crate) use client::Runner;
 pub(crate) use client::ScriptError;
-pub use program::Ended;
+pub(crate) use program::Ended;
 pub use protocol::Request;
-pub use runner::{RunnerError, config_errors, serve};
+pub use runner::{config_errors, serve};

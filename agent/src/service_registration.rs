@@ -45,7 +45,7 @@ const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Publishes services to registries until `shutdown` is cancelled. Entries are left in place for the next leader.
-pub async fn run(
+pub(crate) async fn run(
     fleet: FleetHandle,
     observer: Observer,
     failures: DeliveryFailures,

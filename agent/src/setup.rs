@@ -8,7 +8,7 @@ mod config_file;
 pub mod doctor;
 pub mod enrol;
 mod error;
-pub mod initial_ca;
+pub(crate) mod initial_ca;
 mod instructions;
 pub mod leave;
 pub mod machine_config;

@@ -6,13 +6,13 @@
 mod addressing;
 mod causes;
 mod collect;
-pub mod diagnostics;
+pub(crate) mod diagnostics;
 pub(crate) mod director_states;
 mod directors;
 mod expired_certificates;
 pub(crate) mod found_services;
 mod historical_status;
-pub mod ipvs_table;
+pub(crate) mod ipvs_table;
 pub(crate) mod local_node;
 mod pools;
 mod problems;
@@ -165,7 +165,7 @@ pub(crate) fn clear_converged_if_outdated(
 
 /// Prepends a warning that the responding node is no longer a member, so the rest of the status is not the fleet's
 /// view.
-pub fn add_non_member_warning(
+pub(crate) fn add_non_member_warning(
     status: &mut v1::StatusResponse,
     identity: &Identity,
     non_member: &NonMember,

@@ -8,11 +8,11 @@ pub(crate) mod event_logger;
 mod exemplars;
 mod log_buffer;
 mod log_escaping;
-pub mod peak_gauge;
-pub mod propagate;
+pub(crate) mod peak_gauge;
+pub(crate) mod propagate;
 mod sampler;
 pub mod stderr;
-pub mod trace_buffer;
+pub(crate) mod trace_buffer;
 pub(crate) mod vip_list;
 
 use std::collections::BTreeSet;
@@ -42,15 +42,15 @@ use sampler::RecordingSampler;
 use trace_buffer::TraceBuffer;
 
 use crate::config::{LogFormat, Telemetry as Config};
-pub use exemplars::Exemplars;
-pub use log_buffer::LogBuffer;
+pub(crate) use exemplars::Exemplars;
+pub(crate) use log_buffer::LogBuffer;
 
 /// Maximum time for flushing the exporters at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Cardinality limit of one metric over OTLP. At about 90 bytes per series, this fits the 4 MiB message limit of
 /// receivers.
-pub const MAX_SERIES: usize = 32_768;
+pub(crate) const MAX_SERIES: usize = 32_768;
 /// The SDK's default cardinality limit.
 const DEFAULT_MAX_SERIES: usize = 2000;
 
@@ -212,30 +212,30 @@ impl Telemetry {
 
     /// Returns a tracer, which can also record spans retroactively.
     #[must_use]
-    pub fn tracer(&self) -> SdkTracer {
+    pub(crate) fn tracer(&self) -> SdkTracer {
         self.traces.tracer("lvs-agent")
     }
 
     /// Returns the exported traces that metrics link to as exemplars.
     #[must_use]
-    pub fn exemplars(&self) -> Exemplars {
+    pub(crate) fn exemplars(&self) -> Exemplars {
         self.exemplars.clone()
     }
 
     /// Returns the buffered traces of recent changes.
     #[must_use]
-    pub fn trace_buffer(&self) -> TraceBuffer {
+    pub(crate) fn trace_buffer(&self) -> TraceBuffer {
         self.trace_buffer.clone()
     }
 
     #[must_use]
-    pub fn log_buffer(&self) -> LogBuffer {
+    pub(crate) fn log_buffer(&self) -> LogBuffer {
         self.log_buffer.clone()
     }
 
     /// Returns the meter for registering instruments, or `None` without an OTLP receiver.
     #[must_use]
-    pub fn meter(&self) -> Option<Meter> {
+    pub(crate) fn meter(&self) -> Option<Meter> {
         self.metrics.as_ref().map(|provider| provider.meter("lvs-agent"))
     }
 

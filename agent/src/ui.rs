@@ -10,13 +10,13 @@
 //! | `/checks?pool=NAME&server=ADDRESS:PORT` | a session cookie | The latest results of a real server's health checks |
 
 mod access_control;
-pub mod certificate;
+pub(crate) mod certificate;
 mod check_results;
 mod downtime;
 mod event_stream;
 mod listener;
 pub(crate) mod login_link;
-pub mod sessions;
+pub(crate) mod sessions;
 mod view_model;
 
 use std::net::{IpAddr, SocketAddr};
@@ -37,9 +37,9 @@ use axum::{Extension, Json, Router};
 use lvsmesh_kernel::clock::unix_ms;
 use serde::Deserialize;
 
-pub use access_control::WebUi;
+pub(crate) use access_control::WebUi;
 use access_control::{SESSION_COOKIE, UiState};
-pub use listener::{ListenError, UiListener};
+pub(crate) use listener::{ListenError, UiListener};
 
 use super::status::watch_limit::WatchLimit;
 use super::status::{self, traffic, watch};

@@ -19,7 +19,8 @@ pub use dynamic_weight::DynamicWeight;
 pub use merge::{LocalChange, Merge};
 pub use overrides::{Override, Verdict};
 pub use route_report::{Announcement, Export, Route, RouteReport};
-pub use slow_start::{FULL_WEIGHT_TENTHS, SlowStartStep};
+pub(crate) use slow_start::FULL_WEIGHT_TENTHS;
+pub use slow_start::SlowStartStep;
 
 use crate::events::Fact;
 use crate::fleet::fleet_id::FleetId;

@@ -23,7 +23,7 @@ pub use file_sd::{Targets, targets};
 pub use instances::{InstanceHealth, Instances};
 pub use maintenance::{drain_for_maintenance, unlisted_reason};
 pub use partial_answers::RecentAnswers;
-pub use safeguards::{SafeguardedResult, Safeguards};
+pub use safeguards::Safeguards;
 pub use warnings::Warnings;
 
 /// Removes VIPs and non-unicast addresses from a discovery result. Returns the rest, and one warning per removed

@@ -42,7 +42,7 @@ pub use failover_sets::members::{
 };
 pub use grammar::FirstFaults;
 use grammar::{At, Difference, Faults, Findings, Map, write_list, write_object};
-pub use grammar::{Change, Detail, Effect, Enumeration, Fault, Key, Kind, Object, Value};
+pub use grammar::{Change, Detail, Effect, Fault, Key, Kind, Object, Value};
 pub(crate) use routed_vips::routing_loop_message;
 pub use routed_vips::{abandoned_groups, attach_changes, routing_loops};
 pub(crate) use vip::groups_by_scoped_address;

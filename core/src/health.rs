@@ -69,7 +69,7 @@ impl<T: Into<String>> From<T> for Unhealthy {
 
 /// Returns the maximum time that the leader needs to detect an unresponsive real server.
 #[must_use]
-pub fn max_detection_time(check: &model::Check) -> Duration {
+pub(crate) fn max_detection_time(check: &model::Check) -> Duration {
     let model::Check { interval, delay_before_retry, timeout, retries, .. } = check;
     let total_timeout = timeout.saturating_mul(retries.saturating_add(1));
     interval

@@ -9,7 +9,7 @@
 //! This is not `lvsctl plan`, which is [`change_preview`](crate::change::preview). The desired state comes from
 //! [`kernel_target`](crate::kernel_target).
 
-pub mod action;
+pub(crate) mod action;
 mod addresses_and_sysctls;
 mod conntrack;
 mod desired_kernel_state;
@@ -25,13 +25,15 @@ pub mod restore_ipvs_table;
 mod router_advertisements;
 
 pub use action::{Action, GlobalsAction, HostAction, MarksAction, Op, PathAction, TableAction};
+pub(crate) use addresses_and_sysctls::Want;
 pub(crate) use addresses_and_sysctls::arp_sysctls;
-pub use addresses_and_sysctls::{Address, LOOPBACK, SettingChange, Sysctl, Want};
+pub use addresses_and_sysctls::{Address, LOOPBACK, SettingChange, Sysctl};
 pub use conntrack::{
     CONNTRACK_SYSCTL, CONNTRACK_TABLE, ConntrackAction, ConntrackRules, ObservedConntrack,
     Selector, SourceNatRule,
 };
-pub use desired_kernel_state::{DirectorSettings, NodePlan, RealServerConfig};
+pub(crate) use desired_kernel_state::DirectorSettings;
+pub use desired_kernel_state::{NodePlan, RealServerConfig};
 pub use diff::{
     Failed, Plan, address_fault, address_faults, arp_fault, batches, blocks, diff, diff_within,
     director_fault, real_server_fault, teardown,

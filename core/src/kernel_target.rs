@@ -42,10 +42,13 @@ pub use directors_in_pools::{
     is_forwarded_to, missing_role_warnings, paused_sync_warning, undeclared_address_faults,
 };
 pub use exclusion::{BlockedVips, Exclusion, blocked_vips};
+#[cfg(test)]
+pub(crate) use explain::SorryView;
 pub use explain::explain_trials;
+pub(crate) use explain::{Quorum, RealServerAvailability};
 pub use explain::{
-    Quorum, RealServerAvailability, RealServerView, ServiceView, SorryView, explain, quorums,
-    real_server_availability, service_keys, sorry_pool_activity,
+    RealServerView, ServiceView, explain, quorums, real_server_availability, service_keys,
+    sorry_pool_activity,
 };
 pub use full_plan::plan_node;
 pub use full_plan::{node_needs_table, plan_node_holding};
@@ -59,6 +62,6 @@ pub use listen_addresses::{
 };
 pub use local_discovery::{discovery_pause, servers_awaiting_setup};
 pub use weight_explanation::{
-    ExplanationStep, PoolExplanation, WeightExplanation, desired_service_table, explain_weights,
+    PoolExplanation, WeightExplanation, desired_service_table, explain_weights,
     service_keys_by_name, service_names_by_key,
 };

@@ -43,7 +43,7 @@ pub use timing::{Adaptive, Profile, RuleBroken, Span, Timing};
 pub use wire::Message;
 
 /// Maximum number of voters: five, plus room for membership changes in progress. With more, no node gets a lease.
-pub const VOTERS_MAX: usize = 9;
+pub(crate) const VOTERS_MAX: usize = 9;
 
 /// An input to the lease state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]

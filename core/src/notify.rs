@@ -4,4 +4,4 @@ pub mod batching;
 pub mod hooks;
 pub mod mail_text;
 
-pub use hooks::down_at_stop::{StopNotices, notices_at_stop, start_as_down};
+pub use hooks::down_at_stop::{notices_at_stop, start_as_down};

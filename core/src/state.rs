@@ -40,7 +40,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-pub use audit_log::{AuditLog, MAX_AUDIT_RECORDS};
+pub(crate) use audit_log::AuditLog;
 
 pub(crate) use document_diff::DocumentDiff;
 use drains_and_overrides::DrainsAndOverrides;
@@ -49,7 +49,8 @@ use event_log::AffectedPools;
 pub use event_log::{Events, MAX_EVENTS, NotificationProgress, ReportedState};
 pub use historical_state::HistoricalState;
 pub use history::{EarlierRevision, History, MAX_REVISIONS, Revision};
-pub use idempotency::{CachedOutcome, IdempotencyCache};
+pub use idempotency::CachedOutcome;
+pub(crate) use idempotency::IdempotencyCache;
 pub use journal_merge::{ChangeTarget, LastChange, RecentChanges};
 pub use local_journal::{Journal, Pending, is_drain_or_override};
 pub use pending_change::PendingChange;
@@ -302,7 +303,7 @@ impl State {
 
     /// Whether the address belongs to a removed node and has stayed in a pool since. Such an address gets no traffic.
     #[must_use]
-    pub fn has_left(&self, address: IpAddr) -> bool {
+    pub(crate) fn has_left(&self, address: IpAddr) -> bool {
         self.removed_addresses.0.contains(&address)
     }
 
@@ -560,7 +561,7 @@ impl State {
 
     /// Returns the total weight that must be up for a pool to meet its quorum, or 1 if it has no sorry settings.
     #[must_use]
-    pub fn required_weight(&self, pool: &Pool) -> u64 {
+    pub(crate) fn required_weight(&self, pool: &Pool) -> u64 {
         self.pools_below_quorum.required_weight(pool)
     }
 

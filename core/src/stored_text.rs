@@ -61,6 +61,6 @@ pub fn rolled_back_revision(message: &str) -> Option<(u64, &str)> {
 
 /// Returns the revision in the default message of a rollback.
 #[must_use]
-pub fn rollback_target(message: &str) -> Option<u64> {
+pub(crate) fn rollback_target(message: &str) -> Option<u64> {
     message.trim_start_matches("roll").strip_prefix("back to revision ")?.parse().ok()
 }

@@ -10,7 +10,7 @@
 //! Deliberately not implemented: virtual MACs (§7.3) and the election (§6.4). Adverts move a VIP between nodes only if
 //! the fleet's `no_quorum` policy allows it ([`no_quorum_fallback`]).
 
-pub mod address_conflicts;
+pub(crate) mod address_conflicts;
 pub(crate) mod advert_comparison;
 pub mod foreign_master_coexistence;
 pub mod hand_back_requests;
@@ -22,7 +22,7 @@ pub mod virtual_router;
 
 pub use foreign_master_coexistence::Coexist;
 pub use master::Master;
-pub use no_quorum_fallback::Fallback;
+pub(crate) use no_quorum_fallback::Fallback;
 pub use packet::{Advert, DecodeError, Mismatch};
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -50,6 +50,3 @@ pub const TTL: u8 = 255;
 
 /// Priority 0: the master is shutting down, and its backups take over after the skew time (RFC 9568 §5.2.4).
 pub const PRIORITY_GOODBYE: u8 = 0;
-
-/// Priority of the IP address owner, which preempts every other router.
-pub const PRIORITY_OWNER: u8 = 255;

@@ -20,7 +20,7 @@ pub mod keepalived;
 mod ldirectord;
 pub mod live_ipvs_table;
 mod object_names;
-pub mod report;
+pub(crate) mod report;
 mod statement_results;
 
 use lvsmesh_core::model::Document;

@@ -4,7 +4,7 @@
 //! not well known, are rejected because they resolve differently on different machines.
 
 pub mod listing;
-pub mod normalize;
+pub(crate) mod normalize;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

@@ -28,24 +28,8 @@ pub fn unix_ms() -> u64 {
 ///
 /// If the kernel is older than Linux 2.6.39.
 #[must_use]
-pub fn boot_now() -> Duration {
+pub(crate) fn boot_now() -> Duration {
     read_clock(ClockId::CLOCK_BOOTTIME)
-}
-
-/// Returns the total time suspended since boot: `CLOCK_BOOTTIME` minus `CLOCK_MONOTONIC`.
-///
-/// The lease clock stops during suspension, so compare this value with an earlier reading to detect one. The two clocks
-/// are read in sequence, so a difference of a few milliseconds is noise.
-///
-/// # Panics
-///
-/// If the kernel is older than Linux 2.6.39.
-#[must_use]
-pub fn suspended_for() -> Duration {
-    // In this order a delay between the reads makes the result smaller, so it cannot look like a suspension.
-    let boottime = read_clock(ClockId::CLOCK_BOOTTIME);
-    let monotonic = read_clock(ClockId::CLOCK_MONOTONIC);
-    boottime.saturating_sub(monotonic)
 }
 
 fn read_clock(clock: ClockId) -> Duration {
@@ -65,13 +49,5 @@ mod tests {
         }
         assert!(last > first);
         assert!(last.since(first) < Duration::from_secs(10), "{first:?} {last:?}: nanoseconds");
-    }
-
-    #[test]
-    fn suspended_time_is_stable_between_reads() {
-        let before = suspended_for();
-        let after = suspended_for();
-        let difference = after.abs_diff(before);
-        assert!(difference < Duration::from_millis(500), "{before:?} {after:?}");
     }
 }

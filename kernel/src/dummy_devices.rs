@@ -41,7 +41,7 @@ pub struct Device {
 }
 
 /// The unannounced device. It makes VIPs local, so that IPVS gets their packets; on `lo`, FRR would not announce them.
-pub const QUIET: Device =
+pub(crate) const QUIET: Device =
     Device { name: "lvs-quiet", metric: 300, lifetime_secs: INFINITE_LIFETIME };
 /// The device whose addresses the routing daemon announces as a last resort.
 pub const SPARE: Device =

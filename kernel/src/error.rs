@@ -161,17 +161,6 @@ pub fn ipvs_missing() -> KernelError {
     KernelError::IpvsMissing
 }
 
-/// Runs `modprobe ip_vs` and waits for it. Needs CAP_SYS_MODULE.
-///
-/// `Ok` does not guarantee that IPVS is available, so observe the kernel again.
-///
-/// # Errors
-///
-/// The error output of `modprobe`, or the reason it did not start, as one line.
-pub fn load_ipvs() -> Result<(), String> {
-    load_module("ip_vs")
-}
-
 /// Runs `modprobe NAME` and waits for it.
 pub(crate) fn load_module(name: &str) -> Result<(), String> {
     let output = Command::new("modprobe")

@@ -60,7 +60,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 pub use vip_probe::syn::send_syn;
 
-pub use error::{Errno, KernelError, ipvs_missing, load_ipvs};
+pub use error::{Errno, KernelError, ipvs_missing};
 use lvsmesh_core::kernel_diff::ConntrackRules;
 use lvsmesh_core::kernel_diff::forwarding::{link_sysctls, redirect_sysctls};
 use lvsmesh_core::kernel_diff::ipvs_settings::WantedGlobals;
@@ -71,7 +71,7 @@ pub use netlink_backend::Linux;
 
 /// Protocol mark (`IFA_PROTO`) on the addresses that lvsmesh adds: ASCII `L`. Linux 5.18 and later store and report it,
 /// and older kernels ignore it. `rt_addrprotos(5)` reserves only 0 to 3 for the kernel.
-pub const PROTOCOL_MARK: u8 = 0x4C;
+pub(crate) const PROTOCOL_MARK: u8 = 0x4C;
 
 /// Timeout for one kernel response. The kernel responds within microseconds unless its network lock is held.
 pub const TIMEOUT: Duration = Duration::from_secs(5);

@@ -34,8 +34,8 @@ pub use neighbour_requests::NeighbourRequestSocket;
 use nix::errno::Errno;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap};
 use nix::unistd::Pid;
-pub use packet_sender::PacketSender;
-pub use probe_replies::ProbeReplySocket;
+pub(crate) use packet_sender::PacketSender;
+pub(crate) use probe_replies::ProbeReplySocket;
 pub(crate) use process::raise_locked_memory;
 pub use process::{
     ProcessHandle, RealTimeThread, raise_open_files, set_highest_nice_priority,

@@ -128,12 +128,6 @@ impl VrrpDaemons {
     }
 }
 
-/// The inodes of all VRRP sockets, including this process's.
-#[must_use]
-pub fn vrrp_sockets() -> BTreeSet<u64> {
-    raw_sockets(&[IPPROTO_VRRP])
-}
-
 fn raw_sockets(protocols: &[u16]) -> BTreeSet<u64> {
     let tables = [read_proc_net_table("raw"), read_proc_net_table("raw6")].concat();
     tables

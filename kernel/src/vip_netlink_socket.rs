@@ -90,7 +90,7 @@ impl PreparedAddress {
     /// The kernel sets the label only when it creates the address (`inet_rtm_newaddr`, net/ipv4/devinet.c). The release
     /// request deletes the address whatever its label is.
     #[must_use]
-    pub fn with_label(
+    pub(crate) fn with_label(
         ifindex: u32,
         address: IpAddr,
         lifetime: Duration,

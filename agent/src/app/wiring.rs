@@ -429,7 +429,7 @@ impl<'a> Wiring<'a> {
         let push_queues = self.handles.pool_sync.push_queues.clone();
         spawn.spawn_task(
             "discovery",
-            discovery::run_with_checks(
+            discovery::run(
                 self.fleet(),
                 discovery_warnings.clone(),
                 push_queues,

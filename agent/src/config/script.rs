@@ -2,9 +2,8 @@
 //! sandbox.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use lvsmesh_common::scripts::{interpreted_file, is_shell};
+use lvsmesh_common::scripts::is_shell;
 
 use super::errors::{CommandError, ValueError};
 use super::toml_reader::{Section, parse_string};
@@ -25,13 +24,7 @@ pub struct Script {
     pub group: Option<String>,
 }
 
-impl Script {
-    /// Returns the script file if the command runs one through a shell, as in `bash /etc/check.sh`.
-    #[must_use]
-    pub fn interpreted(&self) -> Option<&Path> {
-        interpreted_file(&self.command)
-    }
-}
+impl Script {}
 
 /// Reads each `[SECTION.key.NAME]` table with `read_entry`, and returns the results by name.
 pub(super) fn read_named_subtables<T>(

@@ -23,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until `shutdown` is cancelled. Followers count down too, so that a new leader has the remaining time.
 /// `node_name` is this node's name.
-pub async fn run(
+pub(crate) async fn run(
     raft: RaftHandle,
     observer: Observer,
     node_name: String,

@@ -43,7 +43,7 @@ const QUERY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Dependencies of the event recorder.
 #[derive(Clone, Debug)]
-pub struct EventMonitor {
+pub(crate) struct EventMonitor {
     pub(crate) fleet: FleetHandle,
     pub(crate) notification_failures: DeliveryFailures,
     pub(crate) registry_failures: DeliveryFailures,
@@ -52,7 +52,7 @@ pub struct EventMonitor {
 }
 
 /// Runs until `shutdown` is cancelled.
-pub async fn run(monitor: EventMonitor, shutdown: CancellationToken) {
+pub(crate) async fn run(monitor: EventMonitor, shutdown: CancellationToken) {
     let outage_starts = watch::Sender::new(OutageStarts::default());
     tokio::select! {
         biased;

@@ -34,7 +34,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs until `shutdown` is cancelled.
-pub async fn run(handover: Handover, shutdown: CancellationToken) {
+pub(crate) async fn run(handover: Handover, shutdown: CancellationToken) {
     shutdown.run_until_cancelled(poll_while_holding(&handover)).await;
     handover.failback.clear_statuses();
 }

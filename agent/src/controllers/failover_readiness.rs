@@ -43,7 +43,7 @@ const MIN_FIREWALL_PAUSE_FACTOR: u32 = 20;
 
 /// Dependencies of the failover readiness checks.
 #[derive(Clone, Debug)]
-pub struct Prober {
+pub(crate) struct Prober {
     pub(crate) fleet: FleetHandle,
     pub(crate) config: watch::Receiver<Arc<Config>>,
     pub(crate) readiness: watch::Sender<FailoverReadiness>,
@@ -51,7 +51,7 @@ pub struct Prober {
 }
 
 /// Runs until `shutdown` is cancelled.
-pub async fn run(prober: Prober, shutdown: CancellationToken) {
+pub(crate) async fn run(prober: Prober, shutdown: CancellationToken) {
     let is_director = prober.config.borrow().roles.contains(&Role::Director);
     tokio::select! {
         biased;

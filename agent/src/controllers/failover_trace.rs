@@ -24,7 +24,7 @@ use crate::telemetry::propagate;
 const EVENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs until `shutdown` is cancelled.
-pub async fn run(fleet: FleetHandle, tracer: SdkTracer, shutdown: CancellationToken) {
+pub(crate) async fn run(fleet: FleetHandle, tracer: SdkTracer, shutdown: CancellationToken) {
     let mut failovers = fleet.lease.counters.failovers.subscribe();
     // The tasks are bounded by the number of failovers within the timeout.
     let (mut traced, mut tasks) = (BTreeMap::new(), JoinSet::new());

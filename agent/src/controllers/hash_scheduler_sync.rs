@@ -39,7 +39,7 @@ type RealServerOrders = BTreeMap<ServiceKey, Vec<SocketAddr>>;
 
 /// Dependencies of the task that synchronizes the order of real servers.
 #[derive(Clone, Debug)]
-pub struct HashOrder {
+pub(crate) struct HashOrder {
     pub(crate) fleet: FleetHandle,
     pub(crate) node_report: watch::Receiver<NodeReport>,
     pub(crate) routed_rounds: watch::Receiver<Option<RoutedRound>>,
@@ -66,7 +66,7 @@ impl Comparison {
 }
 
 /// Periodically makes the reconciler reinsert real servers that are out of order, until `shutdown` is cancelled.
-pub async fn run(
+pub(crate) async fn run(
     task: HashOrder,
     reconciler: mpsc::Sender<ReorderRequest>,
     shutdown: CancellationToken,
@@ -192,7 +192,7 @@ fn plan_reinsertions(
 /// # Errors
 ///
 /// If the order cannot be read from the kernel.
-pub async fn handle_order_request(
+pub(crate) async fn handle_order_request(
     task: &HashOrder,
     request: &OrderRequest,
 ) -> Result<OrderResponse, KernelError> {

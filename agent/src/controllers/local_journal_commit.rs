@@ -25,7 +25,7 @@ use crate::transport::channels::one_line;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Runs until `shutdown` is cancelled.
-pub async fn run(fleet: FleetHandle, shutdown: CancellationToken) {
+pub(crate) async fn run(fleet: FleetHandle, shutdown: CancellationToken) {
     let follow = async {
         let mut applied = fleet.raft.state.clone();
         applied.mark_changed();

@@ -28,13 +28,13 @@ const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Dependencies of the membership controller.
 #[derive(Clone, Debug)]
-pub struct Membership {
+pub(crate) struct Membership {
     pub(crate) fleet: FleetHandle,
     pub(crate) resignations: Resignations,
 }
 
 /// Runs until `shutdown` is cancelled.
-pub async fn run(task: Membership, shutdown: CancellationToken) {
+pub(crate) async fn run(task: Membership, shutdown: CancellationToken) {
     shutdown.run_until_cancelled(reconcile_membership(&task)).await;
 }
 

@@ -23,7 +23,7 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Runs while this node is the leader or holder, until `shutdown` is cancelled. `node_name` is this node's name.
-pub async fn run(serving: ServedState, node_name: String, shutdown: CancellationToken) {
+pub(crate) async fn run(serving: ServedState, node_name: String, shutdown: CancellationToken) {
     leader_task::run_while_leader_or_any_holder(serving, shutdown, |proposer, state| {
         expire_overrides(proposer, state, node_name.clone(), unix_ms)
     })

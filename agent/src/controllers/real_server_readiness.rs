@@ -27,13 +27,13 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Dependencies of the task that reports real server readiness.
 #[derive(Clone, Debug)]
-pub struct ReadinessReporter {
+pub(crate) struct ReadinessReporter {
     pub(crate) fleet: FleetHandle,
     pub(crate) report: watch::Receiver<NodeReport>,
 }
 
 /// Runs until `shutdown` is cancelled.
-pub async fn run(task: ReadinessReporter, shutdown: CancellationToken) {
+pub(crate) async fn run(task: ReadinessReporter, shutdown: CancellationToken) {
     let mut reports = task.report.clone();
     let mut applied = task.fleet.raft.state.clone();
     loop {

@@ -56,7 +56,7 @@ const RESPONSE_MARGIN: Duration = Duration::from_millis(250);
 
 /// Dependencies of a planned failover.
 #[derive(Clone, Debug)]
-pub struct Handover {
+pub(crate) struct Handover {
     pub(crate) config: watch::Receiver<Arc<Config>>,
     pub(crate) fleet: FleetHandle,
     pub(crate) node_report: watch::Receiver<NodeReport>,
@@ -68,7 +68,7 @@ pub struct Handover {
 
 /// Result of a successful handover.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Moved {
+pub(crate) struct Moved {
     /// Name of the previous holder, or empty if there was none.
     pub from: String,
     /// Name of the new holder.
@@ -79,7 +79,7 @@ pub struct Moved {
 
 /// The cause of a handover.
 #[derive(Clone, Copy, Debug)]
-pub enum Trigger<'a> {
+pub(crate) enum Trigger<'a> {
     /// An operator's request, which is recorded in the audit log. The target is notified, and does not fail back
     /// automatically.
     Operator(&'a CallContext),
@@ -111,7 +111,7 @@ impl Trigger<'_> {
 ///
 /// If this node is not the leader, the target does not exist or is not eligible (nothing was changed then), or the
 /// target does not hold the VIPs in time.
-pub async fn move_vips(
+pub(crate) async fn move_vips(
     handover: &Handover,
     name: &str,
     deadline: Instant,
@@ -250,7 +250,7 @@ async fn drive_handover(
 
 /// Hands over leadership, the lease and all named failover sets before this agent stops. Gives up at `deadline`,
 /// because the process exits in any case and the other directors then take over.
-pub async fn before_stop(handover: &Handover, deadline: Instant) {
+pub(crate) async fn before_stop(handover: &Handover, deadline: Instant) {
     let reason = format!("the agent of {} was stopped", handover.fleet.identity.name);
     tokio::join!(
         hand_over_leadership(handover, &reason, deadline),

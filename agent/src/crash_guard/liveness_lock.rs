@@ -10,7 +10,7 @@ use nix::fcntl::{FcntlArg, Flock, FlockArg, fcntl};
 use nix::libc;
 
 /// File name of the guard's lock in the run directory. A guard holds it for as long as it may change kernel state.
-pub const LOCK: &str = "guard.lock";
+pub(crate) const LOCK: &str = "guard.lock";
 
 /// File name of the lock that the agent holds while it is alive.
 const LIVENESS_FILE: &str = "agent.alive";

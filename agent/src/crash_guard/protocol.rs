@@ -32,7 +32,7 @@ pub struct Credentials {
 
 /// A VIP group's priority-0 advert for one destination, which the guard sends if the agent dies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Goodbye {
+pub(crate) struct Goodbye {
     /// Name of the VIP group.
     pub group: String,
     /// Name of the group's interface.
@@ -48,7 +48,7 @@ pub struct Goodbye {
 
 /// A message from the agent to its guard.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Line {
+pub(crate) enum Line {
     /// The PID of the agent, which is the guard's parent.
     Agent(u32),
     /// The credentials for RELINQUISH. The key is passed only through the pipe and the memory of the two processes.
@@ -135,7 +135,7 @@ fn write_service_key(f: &mut fmt::Formatter<'_>, key: &ServiceKey) -> fmt::Resul
 
 /// The error for a line that cannot be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unreadable;
+pub(crate) struct Unreadable;
 
 impl FromStr for Line {
     type Err = Unreadable;

@@ -34,7 +34,7 @@ impl SharedMemory {
     /// The agent may die between the two writes. Sequence numbers increase across all terms of a run. So a new number
     /// with an old term affects only a tenure that has ended, while a new term with an old number would cancel nothing.
     /// The number is written first, so that only the former can occur.
-    pub fn set_tenure(&self, tenure: Option<(u64, u64)>) {
+    pub(crate) fn set_tenure(&self, tenure: Option<(u64, u64)>) {
         match tenure {
             Some((term, last_seq)) => {
                 self.0.set(LAST_SEQ_INDEX, last_seq);
@@ -51,7 +51,7 @@ impl SharedMemory {
     }
 
     /// Sets whether the VIPs are claimed. The guard checks for a hung lease thread only while they are.
-    pub fn set_holding(&self, holding: bool) {
+    pub(crate) fn set_holding(&self, holding: bool) {
         self.0.set(HOLDING_INDEX, holding.into());
     }
 
@@ -60,7 +60,7 @@ impl SharedMemory {
     }
 
     /// Sets the lease duration; a holder that hangs for this long has lost its lease. Call it before sending a HOLD.
-    pub fn set_lease(&self, lease: Duration) {
+    pub(crate) fn set_lease(&self, lease: Duration) {
         self.0.set(LEASE_DURATION_INDEX, u64::try_from(lease.as_nanos()).unwrap_or(u64::MAX));
     }
 
@@ -70,7 +70,7 @@ impl SharedMemory {
             .filter(|lease| !lease.is_zero())
     }
 
-    pub fn count_loop_iteration(&self) {
+    pub(crate) fn count_loop_iteration(&self) {
         self.0.set(ITERATIONS_INDEX, self.0.get(ITERATIONS_INDEX).wrapping_add(1));
     }
 

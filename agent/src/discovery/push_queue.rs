@@ -8,11 +8,11 @@ use tokio::sync::watch;
 
 /// The real servers that `SyncPool` clients have pushed, by pool name. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct PushQueues(Arc<Mutex<BTreeMap<String, watch::Sender<PushedPool>>>>);
+pub(crate) struct PushQueues(Arc<Mutex<BTreeMap<String, watch::Sender<PushedPool>>>>);
 
 /// The latest state that a `SyncPool` client pushed for one pool.
 #[derive(Clone, Debug, Default)]
-pub struct PushedPool {
+pub(crate) struct PushedPool {
     /// Sequence number of the current client. Incremented for each new client.
     pub client: u64,
     /// Update counter. Incremented for each message and when a client disconnects.

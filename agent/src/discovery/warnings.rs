@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 /// The warning lines of each pool for which this node has submitted a result. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct SourceWarnings(Arc<watch::Sender<BTreeMap<String, PoolReport>>>);
+pub(crate) struct SourceWarnings(Arc<watch::Sender<BTreeMap<String, PoolReport>>>);
 
 #[derive(Debug, Default)]
 struct PoolReport {
@@ -62,7 +62,7 @@ impl SourceWarnings {
 
     /// Returns one summary line for each pool that has warnings.
     #[must_use]
-    pub fn summary_lines(&self) -> Vec<String> {
+    pub(crate) fn summary_lines(&self) -> Vec<String> {
         let summarize = |(pool, PoolReport { warnings, .. }): (&String, &PoolReport)| {
             let first = warnings.kept.first()?;
             Some(match warnings.count() - 1 {

@@ -30,7 +30,7 @@ fn nearest_existing_dir(directory: &Path) -> &Path {
 
 /// Whether the directory is on a tmpfs or ramfs, so that writes never wait for a disk. Also `true` if `statfs` fails.
 #[must_use]
-pub fn is_in_memory(directory: &Path) -> bool {
+pub(crate) fn is_in_memory(directory: &Path) -> bool {
     /// Linux, `include/uapi/linux/magic.h`.
     const RAMFS_MAGIC: FsType = FsType(0x8584_58f6);
     statfs(directory).map_or(true, |fs| [TMPFS_MAGIC, RAMFS_MAGIC].contains(&fs.filesystem_type()))

@@ -10,7 +10,7 @@ use crate::config::Listen;
 
 /// Briefly binds each address as the agent would, and returns those that fail.
 #[must_use]
-pub fn obstacles(listen: &Listen) -> Vec<Port> {
+pub(crate) fn obstacles(listen: &Listen) -> Vec<Port> {
     let tcp = |key, address| {
         classify_bind_error(key, true, address, TcpListener::bind(address).map(drop))
     };

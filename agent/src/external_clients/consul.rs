@@ -16,7 +16,7 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Client for one Consul agent.
 #[derive(Clone, Debug)]
-pub struct Consul {
+pub(crate) struct Consul {
     url: String,
     token_file: Option<String>,
     verify_certificate: bool,
@@ -26,7 +26,7 @@ pub struct Consul {
 
 impl Consul {
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         url: &str,
         token_file: Option<&str>,
         (tls, verify_certificate): (&TlsFiles, bool),
@@ -41,18 +41,12 @@ impl Consul {
         }
     }
 
-    /// Prefixes an error message with the agent's URL.
-    #[must_use]
-    pub fn format_error(&self, reason: &str) -> String {
-        format!("consul at {}: {reason}", self.url)
-    }
-
     /// Sends a GET request for `path`, or the given method with a JSON body.
     ///
     /// # Errors
     ///
     /// If the request fails or times out. The error names the agent.
-    pub async fn request(
+    pub(crate) async fn request(
         &self,
         path: &str,
         json_body: Option<(Method, String)>,

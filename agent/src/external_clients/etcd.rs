@@ -24,7 +24,7 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Client for an etcd cluster that fails over between its members.
 #[derive(Debug)]
-pub struct EtcdClient {
+pub(crate) struct EtcdClient {
     source: EtcdSource,
     secrets: Secrets,
     /// Index of the endpoint that responded last.
@@ -40,7 +40,7 @@ struct LoginResponse {
 
 /// Response to a range request.
 #[derive(Debug, Deserialize)]
-pub struct Range {
+pub(crate) struct Range {
     pub header: Header,
     /// Absent if there are no keys.
     #[serde(default)]
@@ -48,14 +48,14 @@ pub struct Range {
 }
 
 #[derive(Debug, Deserialize)]
-pub struct Header {
+pub(crate) struct Header {
     /// Revision of the whole store, as a decimal string.
     pub revision: String,
 }
 
 /// A key and its value, both Base64-encoded.
 #[derive(Debug, Deserialize)]
-pub struct Pair {
+pub(crate) struct Pair {
     /// The Base64-encoded key. Never empty.
     pub key: String,
     /// The Base64-encoded value. etcd omits the field if the value is empty.
@@ -65,7 +65,7 @@ pub struct Pair {
 
 impl EtcdClient {
     #[must_use]
-    pub fn new(source: &EtcdSource, secrets: &Secrets) -> Self {
+    pub(crate) fn new(source: &EtcdSource, secrets: &Secrets) -> Self {
         Self { source: source.clone(), secrets: secrets.clone(), endpoint_index: 0, token: None }
     }
 
@@ -74,7 +74,7 @@ impl EtcdClient {
     /// # Errors
     ///
     /// See [`Self::request`].
-    pub async fn list(&mut self) -> Result<Range, ClientError> {
+    pub(crate) async fn list(&mut self) -> Result<Range, ClientError> {
         let [key, end] = prefix_range(&self.source.prefix);
         let parse = |response: Vec<u8>| {
             queue::DISCOVERY.run(response.len(), move || parse_response(&response))
@@ -95,7 +95,7 @@ impl EtcdClient {
     /// # Errors
     ///
     /// If all members fail. The error lists each member's failure.
-    pub async fn request<T: DeserializeOwned>(
+    pub(crate) async fn request<T: DeserializeOwned>(
         &mut self,
         path: &str,
         body: &Value,
@@ -141,7 +141,7 @@ impl EtcdClient {
     /// # Errors
     ///
     /// If the watch request to the current member fails.
-    pub async fn watch(&mut self, revision: u64) -> Result<(), ClientError> {
+    pub(crate) async fn watch(&mut self, revision: u64) -> Result<(), ClientError> {
         let [key, end] = prefix_range(&self.source.prefix);
         let start_revision = (revision + 1).to_string();
         let body = json!({ "create_request": { "key": key, "range_end": end, "start_revision": start_revision } });

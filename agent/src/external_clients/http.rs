@@ -66,7 +66,7 @@ impl Request {
     }
 
     #[must_use]
-    pub fn post(self, body: impl Into<Secret>) -> Self {
+    pub(crate) fn post(self, body: impl Into<Secret>) -> Self {
         Self { body: Some((Method::POST, body.into())), ..self }
     }
 

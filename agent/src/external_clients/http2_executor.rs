@@ -7,16 +7,16 @@ use tokio::task::JoinSet;
 
 /// A set of tasks that are aborted on drop.
 #[derive(Debug, Default)]
-pub struct Tasks(Arc<Mutex<JoinSet<()>>>);
+pub(crate) struct Tasks(Arc<Mutex<JoinSet<()>>>);
 
 /// Executor that spawns into [`Tasks`]. The reference is weak because the tasks themselves hold the executor.
 #[derive(Clone, Debug)]
-pub struct Starter(Weak<Mutex<JoinSet<()>>>);
+pub(crate) struct Starter(Weak<Mutex<JoinSet<()>>>);
 
 impl Tasks {
     /// Returns an executor for hyper and tonic.
     #[must_use]
-    pub fn executor(&self) -> Starter {
+    pub(crate) fn executor(&self) -> Starter {
         Starter(Arc::downgrade(&self.0))
     }
 }

@@ -36,7 +36,7 @@ impl HttpResponse {
     /// # Errors
     ///
     /// If the body is truncated, or the status is not 200. A status error quotes the body's first line.
-    pub fn into_success_body(self) -> Result<Vec<u8>, ClientError> {
+    pub(crate) fn into_success_body(self) -> Result<Vec<u8>, ClientError> {
         if self.status != StatusCode::OK {
             let excerpt = String::from_utf8_lossy(&self.body);
             let excerpt = excerpt.lines().next().unwrap_or_default();
@@ -79,7 +79,7 @@ impl From<usize> for BodyLimit {
 /// # Errors
 ///
 /// If the peer does not support HTTP/1 or closes the connection too early.
-pub async fn exchange<B>(
+pub(crate) async fn exchange<B>(
     connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<B>,
     limit: impl Into<BodyLimit>,
@@ -104,7 +104,7 @@ where
 /// # Errors
 ///
 /// If the peer does not support HTTP/2 or closes the connection too early.
-pub async fn exchange_http2<B>(
+pub(crate) async fn exchange_http2<B>(
     connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<B>,
     limit: BodyLimit,
@@ -179,7 +179,7 @@ async fn read_body_into<B: Body<Data = Bytes> + Unpin>(
 
 /// Percent-encodes `text` for use in a URL (RFC 3986 §2).
 #[must_use]
-pub fn percent_encode(text: &str) -> String {
+pub(crate) fn percent_encode(text: &str) -> String {
     const ENCODED: &AsciiSet =
         &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
     utf8_percent_encode(text, ENCODED).to_string()

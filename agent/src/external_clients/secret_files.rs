@@ -19,7 +19,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The directory of secret files, set by `secrets` in `agent.toml`.
 #[derive(Clone, Debug)]
-pub struct Secrets(Arc<Path>);
+pub(crate) struct Secrets(Arc<Path>);
 
 fn secret_file_error(file: &str, reason: impl ToString) -> ClientError {
     ClientError::SecretFile { file: file.to_owned(), reason: reason.to_string() }
@@ -28,7 +28,7 @@ fn secret_file_error(file: &str, reason: impl ToString) -> ClientError {
 impl Secrets {
     /// Creates a reader for the secret files under `directory`.
     #[must_use]
-    pub fn below(directory: &Path) -> Self {
+    pub(crate) fn below(directory: &Path) -> Self {
         Self(directory.into())
     }
 
@@ -64,21 +64,12 @@ impl Secrets {
         result.map_err(|reason| secret_file_error(file, reason))
     }
 
-    /// Reads the first line of a secret file. Not cached, because tokens and passwords are rotated.
-    ///
-    /// # Errors
-    ///
-    /// If [`Self::read_all`] fails, or the first line is empty or not UTF-8.
-    pub fn read(&self, file: &str) -> Result<Secret, ClientError> {
-        first_line(file, &self.read_all(file)?)
-    }
-
     /// Reads a whole secret file.
     ///
     /// # Errors
     ///
     /// If the file is unreadable or outside the secrets directory.
-    pub fn read_all(&self, file: &str) -> Result<Secret, ClientError> {
+    pub(crate) fn read_all(&self, file: &str) -> Result<Secret, ClientError> {
         read_file(self.allowed_path(file)?).map_err(|reason| secret_file_error(file, reason))
     }
 
@@ -115,8 +106,8 @@ fn first_line(file: &str, text: &Secret) -> Result<Secret, ClientError> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_files_in_secrets_directory_are_readable() {
+    #[tokio::test]
+    async fn only_files_in_secrets_directory_are_readable() {
         let directory = tempfile::tempdir().unwrap();
         let secrets_dir = directory.path().join("secrets");
         std::fs::create_dir(&secrets_dir).unwrap();
@@ -127,26 +118,30 @@ mod tests {
         let (inside, outside) =
             (write("secrets/mail", "sesame\nmore\n"), write("shadow", "root:x\n"));
         let secrets = Secrets::below(&secrets_dir);
-        assert_eq!(secrets.read(&inside), Ok("sesame".into()));
+        assert_eq!(secrets.load(&inside).await, Ok("sesame".into()));
         let latin = secrets_dir.join("latin");
         std::fs::write(&latin, b"s\xe4same").unwrap();
         assert!(
             secrets
-                .read(&latin.display().to_string())
+                .load(&latin.display().to_string())
+                .await
                 .unwrap_err()
                 .to_string()
                 .contains("invalid encoding")
         );
         let traversal = format!("{}/../shadow", secrets_dir.display());
         for file in [outside, traversal] {
-            let refused = secrets.read(&file).unwrap_err().to_string();
+            let refused = secrets.load(&file).await.unwrap_err().to_string();
             assert!(
                 refused.contains("not in the secrets directory") && !refused.contains("root:x"),
                 "{refused}"
             );
         }
         let empty = write("secrets/empty", "\n");
-        assert_eq!(secrets.read(&empty), Err(secret_file_error(&empty, "the first line is empty")));
+        assert_eq!(
+            secrets.load(&empty).await,
+            Err(secret_file_error(&empty, "the first line is empty"))
+        );
     }
 
     /// A FIFO without a writer stands in for a hung file system.

@@ -1,8 +1,8 @@
 //! Calls between nodes: their destination, the caller's identity, timeouts and errors.
 
-pub mod call_error;
+pub(crate) mod call_error;
 pub(crate) mod director_heartbeat;
-pub mod leader_forwarding;
+pub(crate) mod leader_forwarding;
 mod node_request_dispatch;
-pub mod peer_authentication;
-pub mod timeouts;
+pub(crate) mod peer_authentication;
+pub(crate) mod timeouts;

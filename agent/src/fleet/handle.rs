@@ -27,7 +27,7 @@ use crate::transport::authenticator::Authenticator;
 use crate::transport::channels::Channels;
 
 /// Provides this node's own status. Implemented in a higher layer, because every subsystem contributes to the status.
-pub trait LocalStatus: Debug + Send + Sync {
+pub(crate) trait LocalStatus: Debug + Send + Sync {
     /// Returns the response to another node's status request.
     fn status(&self) -> SelfResponse;
     /// Returns this director's faults and score, by which it is ranked as a candidate to hold the VIPs.
@@ -44,7 +44,7 @@ pub trait LocalStatus: Debug + Send + Sync {
 
 /// Shared access to this node's Raft, lease and peer connections. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct FleetHandle {
+pub(crate) struct FleetHandle {
     pub identity: Arc<Identity>,
     /// Identifies this run of the agent; random, never 0.
     pub incarnation: u64,
@@ -89,7 +89,7 @@ impl FleetHandle {
     /// Starts a lease read: call this method, read the applied state, then call the returned closure. The closure
     /// returns `true` if the read was linearizable: this node was the leader with an applied entry of its own term and
     /// its lease is still valid, so no other leader can have committed anything meanwhile.
-    pub fn begin_lease_read(&self) -> impl Fn() -> bool + '_ {
+    pub(crate) fn begin_lease_read(&self) -> impl Fn() -> bool + '_ {
         let is_established_leader = {
             let status = self.raft.status.borrow();
             status.leading && status.settled

@@ -1,13 +1,13 @@
 //! What the nodes report about themselves, and what follows from their reports for the fleet.
 
 pub(crate) mod director_differences;
-pub mod failure_impact;
+pub(crate) mod failure_impact;
 pub(crate) mod fitness_report;
-pub mod fleet_service_health;
+pub(crate) mod fleet_service_health;
 pub(crate) mod fleet_view;
 pub(crate) mod member_interfaces;
 pub mod node_status;
 pub(crate) mod route_announcement_status;
-pub mod status_report_store;
-pub mod status_reports;
+pub(crate) mod status_report_store;
+pub(crate) mod status_reports;
 pub(crate) mod trial_groups;

@@ -35,7 +35,7 @@ const BATCH_WINDOW: Duration = Duration::from_millis(10);
 
 /// The local resources that health checks need.
 #[derive(Clone, Debug)]
-pub struct CheckResources {
+pub(crate) struct CheckResources {
     /// This node's ID, which determines the possible source addresses of probes.
     pub own: NodeId,
     /// The process's file descriptor limit.

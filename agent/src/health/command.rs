@@ -20,7 +20,7 @@ use crate::scripts::{Ended, Request, Runner};
 
 /// The programs, scripts, secret files and source addresses that this machine's `agent.toml` allows checks to use.
 #[derive(Clone, Debug, Default)]
-pub struct AllowedPrograms {
+pub(crate) struct AllowedPrograms {
     argv_by_name: BTreeMap<String, Arc<[String]>>,
     /// The UID and GID that programs run as. `None` if the agent is not root, so that they run as the agent's user.
     run_as: Option<Result<(u32, u32), String>>,
@@ -34,13 +34,13 @@ pub struct AllowedPrograms {
 
 impl AllowedPrograms {
     #[must_use]
-    pub fn new(checks: &Checks, secrets: &Path) -> Self {
+    pub(crate) fn new(checks: &Checks, secrets: &Path) -> Self {
         Self { secrets: Some(Secrets::below(secrets)), ..Self::from_section("checks", checks) }
     }
 
     /// Like [`Self::new`], but also allows the scripts that the script runner starts.
     #[must_use]
-    pub fn with_scripts(config: &Config) -> Self {
+    pub(crate) fn with_scripts(config: &Config) -> Self {
         let scripts = config
             .checks
             .scripts

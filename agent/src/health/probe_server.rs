@@ -19,7 +19,7 @@ use crate::fleet::handle::FleetHandle;
 const AGENT_TIMEOUT_QUARTERS: u32 = 3;
 
 /// Runs a probe for another agent. Rejects a target that is not an address of this machine.
-pub async fn handle_probe_request(
+pub(crate) async fn handle_probe_request(
     fleet: &FleetHandle,
     allowed: &Arc<AllowedPrograms>,
     request: ProbeRequest,
@@ -44,7 +44,7 @@ pub async fn handle_probe_request(
 }
 
 /// Repeats one of the leader's probes, using the check's definition in this node's own state.
-pub async fn second_opinion(
+pub(crate) async fn second_opinion(
     fleet: &FleetHandle,
     allowed: &Arc<AllowedPrograms>,
     request: &SecondOpinionRequest,

@@ -15,7 +15,7 @@ use crate::fleet::changes::served_state::ServedState;
 use crate::raft::Applied;
 
 /// Runs slow start while this node is the leader or the holder, until `shutdown` is cancelled.
-pub async fn run(served_state: ServedState, shutdown: CancellationToken) {
+pub(crate) async fn run(served_state: ServedState, shutdown: CancellationToken) {
     leader_task::run_while(
         ServedState::runs_health_checks,
         served_state,

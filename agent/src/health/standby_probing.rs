@@ -30,7 +30,7 @@ pub(crate) fn is_probed_by_every_director(document: &Document) -> bool {
 }
 
 /// Probes while this director is a standby or every director probes, until `shutdown` is cancelled.
-pub async fn run(
+pub(crate) async fn run(
     served_state: ServedState,
     resources: CheckResources,
     health_view: Arc<watch::Sender<HealthView>>,

@@ -3,7 +3,7 @@
 pub(crate) mod by_set;
 pub(crate) mod item_status;
 pub(crate) mod process;
-pub mod results;
+pub(crate) mod results;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

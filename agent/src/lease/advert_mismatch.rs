@@ -9,7 +9,7 @@ use lvsmesh_core::vrrp::Mismatch;
 
 /// Why a received VRRP advert is invalid or does not match the group's configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Reason {
+pub(crate) enum Reason {
     /// The length, version, type or checksum is invalid.
     Malformed,
     /// The TTL is not 255, so the advert was routed or forged off-link.
@@ -23,7 +23,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    pub const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 6] = [
         Self::Malformed,
         Self::Ttl,
         Self::Version,
@@ -34,7 +34,7 @@ impl Reason {
 
     /// Returns the metric label for this reason.
     #[must_use]
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Malformed => "malformed",
             Self::Ttl => "ttl",

@@ -149,7 +149,7 @@ impl LeaseInputs {
     }
 
     /// Queues a command and wakes the thread. Never blocks, and does nothing after the thread has exited.
-    pub fn send_command(&self, order: LeaseCommand) {
+    pub(crate) fn send_command(&self, order: LeaseCommand) {
         if self.queue.send(order).is_ok() {
             // Fails only on counter overflow (2^64 - 2 unread wake-ups), and then the thread is already awake.
             let _ = self.wakeup_fd.write(1);

@@ -98,7 +98,7 @@ impl Counters {
 
     /// Returns the counter of received adverts that were invalid or mismatched for `reason`.
     #[must_use]
-    pub fn odd_adverts(&self, reason: Reason) -> &Counter {
+    pub(crate) fn odd_adverts(&self, reason: Reason) -> &Counter {
         &self.mismatched_adverts[reason as usize]
     }
 }

@@ -372,7 +372,7 @@ impl FilterManager {
 /// # Errors
 ///
 /// The last error, if a filter cannot be removed.
-pub fn remove_egress_filters() -> std::io::Result<()> {
+pub(crate) fn remove_egress_filters() -> std::io::Result<()> {
     let mut routes = RouteSocket::open()?;
     detach_filters_except(&mut routes, &BTreeSet::new()).map_err(Into::into)
 }

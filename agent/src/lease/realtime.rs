@@ -53,7 +53,7 @@ pub(super) fn request_realtime_priority(handle: &RealTimeHandle) {
 
 /// The SIGXCPU handler that removes the lease thread's real-time priority.
 #[derive(Debug)]
-pub struct Demotion(Signal);
+pub(crate) struct Demotion(Signal);
 
 impl Demotion {
     /// Installs the handler, so that SIGXCPU no longer terminates the process. Call it before starting the lease
@@ -62,13 +62,13 @@ impl Demotion {
     /// # Errors
     ///
     /// If the signal handler cannot be installed.
-    pub fn register() -> std::io::Result<Self> {
+    pub(crate) fn register() -> std::io::Result<Self> {
         // `SignalKind` has no constructor for SIGXCPU. Linux defines it on all supported architectures.
         signal(SignalKind::from_raw(nix::libc::SIGXCPU)).map(Self)
     }
 
     /// Removes the lease thread's real-time priority when SIGXCPU arrives. Runs until `shutdown` is cancelled.
-    pub async fn run(
+    pub(crate) async fn run(
         mut self,
         handle: RealTimeHandle,
         counters: Arc<Counters>,

@@ -47,9 +47,8 @@ pub struct EndpointError {
 
 /// The metrics endpoint's bound TCP listener.
 #[derive(Debug)]
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     listener: TcpListener,
-    address: SocketAddr,
 }
 
 impl Endpoint {
@@ -58,20 +57,14 @@ impl Endpoint {
     /// # Errors
     ///
     /// If the address is in use or unavailable.
-    pub async fn bind(address: SocketAddr) -> Result<Self, EndpointError> {
+    pub(crate) async fn bind(address: SocketAddr) -> Result<Self, EndpointError> {
         let bind_error = |source| EndpointError { address, source };
         let listener = TcpListener::bind(address).await.map_err(bind_error)?;
-        let address = listener.local_addr().map_err(bind_error)?;
-        Ok(Self { listener, address })
-    }
-
-    #[must_use]
-    pub const fn address(&self) -> SocketAddr {
-        self.address
+        Ok(Self { listener })
     }
 
     /// Serves the metrics and the health probes until `shutdown` is cancelled.
-    pub async fn serve(self, sources: Sources, shutdown: CancellationToken) {
+    pub(crate) async fn serve(self, sources: Sources, shutdown: CancellationToken) {
         let permits = Arc::new(Semaphore::new(MAX_UNSENT_SCRAPES));
         let router = router(sources.clone())
             .route_layer(from_fn_with_state(permits, limit_unsent_scrapes))
@@ -106,7 +99,7 @@ async fn limit_unsent_scrapes(
 }
 
 /// Returns the router for `/metrics`.
-pub fn router(sources: Sources) -> Router {
+pub(crate) fn router(sources: Sources) -> Router {
     Router::new().route("/metrics", routing::get(get_metrics)).with_state(sources)
 }
 
@@ -132,7 +125,7 @@ async fn get_metrics(State(sources): State<Sources>, headers: HeaderMap) -> Resp
 }
 
 /// Returns all metrics in the OpenMetrics text format, or an empty string if encoding fails.
-pub async fn text(sources: &Sources) -> String {
+pub(crate) async fn text(sources: &Sources) -> String {
     encode_metrics(MetricsCollector { sources: sources.clone(), with_exemplars: false })
         .await
         .unwrap_or_default()

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::raft::RaftHandle;
 
 /// Returns the router for `/targets`.
-pub fn router(raft: RaftHandle) -> Router {
+pub(crate) fn router(raft: RaftHandle) -> Router {
     Router::new().route("/targets", routing::get(get_targets)).with_state(raft)
 }
 

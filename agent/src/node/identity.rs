@@ -38,7 +38,7 @@ pub struct Identity {
 /// # Errors
 ///
 /// If the random number generator fails.
-pub fn random_key() -> io::Result<LeaseKey> {
+pub(crate) fn random_key() -> io::Result<LeaseKey> {
     let mut secret = [0; 32];
     getrandom::fill(&mut secret).map_err(io::Error::other)?;
     Ok(LeaseKey { id: 1, secret })
@@ -156,7 +156,7 @@ impl Identity {
     /// # Errors
     ///
     /// If an identity exists, or the directory cannot be created.
-    pub fn prepare_data_dir(dir: &Path) -> Result<(), IdentityError> {
+    pub(crate) fn prepare_data_dir(dir: &Path) -> Result<(), IdentityError> {
         if let Some(Self { name, fleet, .. }) = Self::read(dir)? {
             return Err(IdentityError::Present { dir: dir.to_owned(), name, fleet });
         }

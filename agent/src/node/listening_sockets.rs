@@ -17,7 +17,7 @@ const CACHE_TTL: Duration = Duration::from_secs(1);
 
 /// Finds addresses without a listening process, and caches the result. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Listeners(Arc<Mutex<Option<CachedResult>>>);
+pub(crate) struct Listeners(Arc<Mutex<Option<CachedResult>>>);
 
 /// The time of a check, and the addresses that had no listener.
 type CachedResult = (Instant, Vec<ListenAddress>);

@@ -21,7 +21,7 @@ use lvsmesh_core::model::Protocol;
 use serde::{Deserialize, Serialize};
 
 /// File name of the record in the data directory.
-pub const FILE: &str = "owned.json";
+pub(crate) const FILE: &str = "owned.json";
 
 /// File name of the fallback record in the run directory.
 const FALLBACK_FILE: &str = "owned.spare.json";
@@ -88,7 +88,7 @@ impl OwnerRecord {
     /// Falls back to `run_dir` while the data directory cannot be written. The fallback record lasts until a reboot, as
     /// the kernel state does.
     #[must_use]
-    pub fn with_fallback_dir(self, run_dir: &Path) -> Self {
+    pub(crate) fn with_fallback_dir(self, run_dir: &Path) -> Self {
         Self { fallback_path: Some(run_dir.join(FALLBACK_FILE)), ..self }
     }
 

@@ -11,7 +11,7 @@ use lvsmesh_common::atomic_file;
 /// # Errors
 ///
 /// If the file cannot be written. The previous content then remains.
-pub fn write(path: &Path, text: &str) -> io::Result<()> {
+pub(crate) fn write(path: &Path, text: &str) -> io::Result<()> {
     atomic_file::replace(path, text.as_bytes(), 0o600, File::sync_all)?;
     atomic_file::sync_directory_of(path)
 }

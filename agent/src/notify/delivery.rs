@@ -30,7 +30,7 @@ use crate::raft::Applied;
 const PROPOSAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Delivers events to the mail and webhook targets until `shutdown` is cancelled.
-pub async fn run(
+pub(crate) async fn run(
     serving: ServedState,
     observer: Observer,
     failures: DeliveryFailures,

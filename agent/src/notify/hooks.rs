@@ -39,7 +39,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handles to the agent state that notify hooks read and update.
 #[derive(Clone, Debug)]
-pub struct Hooks {
+pub(crate) struct Hooks {
     pub(crate) fleet: FleetHandle,
     pub(crate) config: watch::Receiver<Arc<Config>>,
     pub(crate) script_results: watch::Sender<NotifyResults>,
@@ -51,7 +51,7 @@ pub struct Hooks {
 
 /// A destination for notify calls, and the state changes that it receives in addition to those of VIP groups.
 #[derive(Clone, Debug)]
-pub struct Subscriber {
+pub(crate) struct Subscriber {
     /// Where the notifications are delivered.
     pub way: Sink,
     /// Whether to notify when a service's pool loses or regains its quorum.
@@ -62,7 +62,7 @@ pub struct Subscriber {
 
 /// How notify calls are delivered.
 #[derive(Clone, Debug)]
-pub enum Sink {
+pub(crate) enum Sink {
     /// Runs this command, with the notification's arguments appended. Disabled if empty.
     Command(Vec<String>),
     /// Writes lines to the named pipe at this path. Disabled if the path is empty.
@@ -76,7 +76,7 @@ impl Subscriber {
     /// Returns one subscriber for VIP group scripts and one for all other scripts, so that a slow real server script
     /// cannot delay a failover script.
     #[must_use]
-    pub fn of_scripts(
+    pub(crate) fn of_scripts(
         scripts: &BTreeMap<String, NotifyScript>,
         stopping: &watch::Receiver<bool>,
     ) -> [Self; 2] {
@@ -112,7 +112,7 @@ impl Subscriber {
 
 /// Notifies `subscriber` of state changes until `shutdown` is cancelled. Then sends `STOP`, and `DOWN` for the services
 /// in `notify.down_at_stop`.
-pub async fn run(subscriber: Subscriber, hooks: Hooks, shutdown: CancellationToken) {
+pub(crate) async fn run(subscriber: Subscriber, hooks: Hooks, shutdown: CancellationToken) {
     if let Subscriber { way: Sink::Scripts(_, stopping), pools: false, .. } = subscriber {
         return groups::run(hooks, stopping, shutdown).await;
     }

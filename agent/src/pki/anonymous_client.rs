@@ -36,7 +36,7 @@ pub fn with_pin(pin: Pin) -> Result<Arc<ClientConfig>, Error> {
 /// # Errors
 ///
 /// If `pem` contains no certificate.
-pub fn with_authority(pem: &[u8]) -> Result<Arc<ClientConfig>, Error> {
+pub(crate) fn with_authority(pem: &[u8]) -> Result<Arc<ClientConfig>, Error> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).filter_map(Result::ok));
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crypto_provider())

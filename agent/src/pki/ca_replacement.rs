@@ -19,7 +19,7 @@ use crate::fleet::reports::node_status::NodeResponses;
 use crate::tls::fingerprint::Pin;
 
 /// Returns each member's progress in the current CA rotation, or `None` for an unreachable member.
-pub fn rotation_progress_by_member<'a>(
+pub(crate) fn rotation_progress_by_member<'a>(
     state: &'a State,
     answers: &'a NodeResponses,
 ) -> impl Iterator<Item = (&'a Member, Option<NodeProgress>)> {
@@ -46,7 +46,7 @@ pub fn rotation_progress_by_member<'a>(
 /// # Errors
 ///
 /// If this node is not the leader, is not a director, or cannot store the key.
-pub async fn begin(pki: &Pki, author: String) -> Result<Authority, CallError> {
+pub(crate) async fn begin(pki: &Pki, author: String) -> Result<Authority, CallError> {
     let keys = pki.keys.as_ref().ok_or(CallError::NoAuthority)?;
     let current = pki.issuer(keys).await?.public();
     let internal_error = |action, error: &dyn std::error::Error| CallError::Internal {

@@ -16,7 +16,7 @@ use crate::transport::rate_limit::RateLimiter;
 
 /// This node's certificates and keys. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Pki {
+pub(crate) struct Pki {
     pub fleet: FleetHandle,
     /// This node's certificate; `None` with `--insecure`.
     pub credentials: Option<Credentials>,

@@ -45,7 +45,7 @@ pub enum IssueError {
 
 /// The subject of a certificate.
 #[derive(Clone, Copy, Debug)]
-pub struct Subject<'a> {
+pub(crate) struct Subject<'a> {
     pub fleet: &'a str,
     /// Node name or operator name.
     pub name: &'a str,
@@ -120,14 +120,14 @@ impl Issuer {
 
     /// Returns the public part of the CA, as stored in the replicated state.
     #[must_use]
-    pub fn public(&self) -> Authority {
+    pub(crate) fn public(&self) -> Authority {
         Authority { pin: self.pin().bytes(), certificate: self.certificate_pem.clone() }
     }
 
     /// Returns the PEM trust bundle for nodes with a certificate from this CA: this CA and, during a rotation, the
     /// other CA.
     #[must_use]
-    pub fn trust_bundle(&self, authorities: &Authorities) -> String {
+    pub(crate) fn trust_bundle(&self, authorities: &Authorities) -> String {
         let all = authorities.trusted();
         match all.iter().any(|authority| authority.pin == self.pin().bytes()) {
             true => all.iter().map(|authority| authority.certificate.as_str()).collect(),
@@ -165,7 +165,7 @@ impl Issuer {
     /// # Errors
     ///
     /// If signing fails.
-    pub fn sign_operator(
+    pub(crate) fn sign_operator(
         &self,
         request: &Request,
         subject: Subject<'_>,
@@ -213,7 +213,7 @@ fn to_ia5_string(text: &str) -> Result<Ia5String, IssueError> {
 
 /// A verified certificate signing request (CSR). Its signature proves possession of the private key.
 #[derive(Debug)]
-pub struct Request {
+pub(crate) struct Request {
     key: rcgen::PublicKey,
 }
 
@@ -223,7 +223,7 @@ impl Request {
     /// # Errors
     ///
     /// If the CSR is malformed or was not signed by the key in it.
-    pub fn read(der: &[u8]) -> Result<Self, IssueError> {
+    pub(crate) fn read(der: &[u8]) -> Result<Self, IssueError> {
         let der = CertificateSigningRequestDer::from(der);
         let request =
             CertificateSigningRequestParams::from_der(&der).map_err(IssueError::Request)?;
@@ -235,21 +235,21 @@ impl Request {
     /// # Errors
     ///
     /// If the key cannot sign.
-    pub fn write(key: &KeyPair) -> Result<Vec<u8>, IssueError> {
+    pub(crate) fn write(key: &KeyPair) -> Result<Vec<u8>, IssueError> {
         let request = CertificateParams::default().serialize_request(key);
         Ok(request.map_err(IssueError::Request)?.der().to_vec())
     }
 
     /// Returns the fingerprint of the CSR's public key.
     #[must_use]
-    pub fn fingerprint(&self) -> Fingerprint {
+    pub(crate) fn fingerprint(&self) -> Fingerprint {
         Sha256::digest(self.key.subject_public_key_info()).into()
     }
 }
 
 /// Returns the pin of each CA certificate in a PEM bundle.
 #[must_use]
-pub fn pins_of(authorities: &str) -> Vec<Pin> {
+pub(crate) fn pins_of(authorities: &str) -> Vec<Pin> {
     let certificates =
         CertificateDer::pem_slice_iter(authorities.as_bytes()).filter_map(Result::ok);
     certificates.filter_map(|der| key_of(&der)).map(|key| Pin::of(&key)).collect()
@@ -261,7 +261,7 @@ fn public_key(pem: &str) -> Option<Vec<u8>> {
 
 /// Returns the pin of a PEM CA certificate.
 #[must_use]
-pub fn pin_of(authority: &str) -> Option<Pin> {
+pub(crate) fn pin_of(authority: &str) -> Option<Pin> {
     Some(Pin::of(&public_key(authority)?))
 }
 

@@ -33,7 +33,7 @@ impl Secret {
 
     /// Whether `hash` is the hash of this secret. The comparison takes constant time.
     #[must_use]
-    pub fn matches_hash(&self, hash: &[u8; 32]) -> bool {
+    pub(crate) fn matches_hash(&self, hash: &[u8; 32]) -> bool {
         self.hmac().verify_slice(hash).is_ok()
     }
 

@@ -91,7 +91,7 @@ impl KeyStore {
 
     /// Whether `dir` contains a node certificate issued by the fleet.
     #[must_use]
-    pub fn exists_in(dir: &Path) -> bool {
+    pub(crate) fn exists_in(dir: &Path) -> bool {
         tls_files(dir).cert.exists()
     }
 
@@ -109,7 +109,7 @@ impl KeyStore {
 
     /// Returns all CAs whose key this node has, the signing CA first.
     #[must_use]
-    pub fn issuers(&self) -> Vec<Arc<Issuer>> {
+    pub(crate) fn issuers(&self) -> Vec<Arc<Issuer>> {
         self.issuers.borrow().clone()
     }
 
@@ -118,12 +118,12 @@ impl KeyStore {
     /// # Errors
     ///
     /// If the files cannot be written.
-    pub fn add_issuer(&self, issuer: Issuer) -> Result<(), KeysError> {
+    pub(crate) fn add_issuer(&self, issuer: Issuer) -> Result<(), KeysError> {
         self.store_issuers(self.issuer().into_iter().chain([Arc::new(issuer)]).collect())
     }
 
     /// Makes the CA with this pin the signing CA. Does nothing if this node lacks its key.
-    pub fn set_signer(&self, pin: Pin) {
+    pub(crate) fn set_signer(&self, pin: Pin) {
         self.issuers.send_if_modified(|issuers| {
             let index = issuers.iter().position(|issuer| issuer.pin() == pin).unwrap_or(0);
             issuers.rotate_left(index);
@@ -136,7 +136,7 @@ impl KeyStore {
     /// # Errors
     ///
     /// If the files cannot be written.
-    pub fn keep_only(&self, pin: Pin) -> Result<(), KeysError> {
+    pub(crate) fn keep_only(&self, pin: Pin) -> Result<(), KeysError> {
         let issuers = self.issuers();
         match issuers.iter().find(|issuer| issuer.pin() == pin) {
             Some(only) if issuers.len() > 1 => self.store_issuers(vec![Arc::clone(only)]),
@@ -188,7 +188,7 @@ impl KeyStore {
     /// # Errors
     ///
     /// If the file cannot be written.
-    pub fn trust(&self, authorities: &str) -> Result<(), KeysError> {
+    pub(crate) fn trust(&self, authorities: &str) -> Result<(), KeysError> {
         write_private_file(&self.files().ca, authorities)
     }
 
@@ -211,7 +211,7 @@ impl KeyStore {
     /// # Errors
     ///
     /// If a directory exists but cannot be removed.
-    pub fn remove_all(dir: &Path) -> Result<(), KeysError> {
+    pub(crate) fn remove_all(dir: &Path) -> Result<(), KeysError> {
         for name in [TLS_DIR, CA_DIR, WEB_UI_DIR] {
             let path = dir.join(name);
             match fs::remove_dir_all(&path) {
@@ -237,7 +237,7 @@ const CA_FILE_STEMS: [&str; 2] = ["ca", "next"];
 const TLS_DIR: &str = "tls";
 const CA_DIR: &str = "authority";
 /// Directory for the web UI's certificate and session secret.
-pub const WEB_UI_DIR: &str = "page";
+pub(crate) const WEB_UI_DIR: &str = "page";
 
 fn tls_files(dir: &Path) -> TlsFiles {
     let dir = dir.join(TLS_DIR);

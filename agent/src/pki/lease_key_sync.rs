@@ -19,7 +19,7 @@ use crate::transport::lease_hmac::LeaseKey;
 const FETCH_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until `shutdown` is cancelled.
-pub async fn run(pki: Pki, shutdown: CancellationToken) {
+pub(crate) async fn run(pki: Pki, shutdown: CancellationToken) {
     shutdown.run_until_cancelled(sync_lease_keys(&pki)).await;
 }
 

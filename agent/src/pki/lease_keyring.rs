@@ -12,13 +12,13 @@ use crate::transport::lease_hmac::LeaseKey;
 
 /// Returns the SHA-256 of a secret, which identifies the key where the secret must not appear.
 #[must_use]
-pub fn digest(secret: &[u8; 32]) -> [u8; 32] {
+pub(crate) fn digest(secret: &[u8; 32]) -> [u8; 32] {
     Sha256::digest(secret).into()
 }
 
 /// This node's lease keys. Clones share the keys.
 #[derive(Clone, Debug)]
-pub struct LeaseKeyring {
+pub(crate) struct LeaseKeyring {
     dir: PathBuf,
     identity: Arc<Identity>,
     keys: watch::Sender<Vec<LeaseKey>>,
@@ -29,7 +29,7 @@ pub struct LeaseKeyring {
 impl LeaseKeyring {
     /// Creates a keyring with the keys of `identity`, which is stored in the data directory `dir`.
     #[must_use]
-    pub fn new(identity: Arc<Identity>, dir: &Path) -> Self {
+    pub(crate) fn new(identity: Arc<Identity>, dir: &Path) -> Self {
         let more = identity.more_lease_keys.iter();
         let held = std::iter::once(&identity.lease_key).chain(more).cloned().collect();
         let active_ids = watch::Sender::default();
@@ -38,12 +38,12 @@ impl LeaseKeyring {
 
     /// Returns the IDs of the keys that the lease thread uses, the signing key first.
     #[must_use]
-    pub fn in_force(&self) -> Vec<u32> {
+    pub(crate) fn in_force(&self) -> Vec<u32> {
         self.active_ids.borrow().clone()
     }
 
     /// Records `keys` as the keys that the lease thread uses. Returns whether they changed.
-    pub fn set_active(&self, keys: &[LeaseKey]) -> bool {
+    pub(crate) fn set_active(&self, keys: &[LeaseKey]) -> bool {
         let ids: Vec<u32> = keys.iter().map(|key| key.id).collect();
         self.active_ids.send_if_modified(|active| {
             let changed = *active != ids;
@@ -53,19 +53,19 @@ impl LeaseKeyring {
     }
 
     #[must_use]
-    pub fn key(&self, id: u32) -> Option<LeaseKey> {
+    pub(crate) fn key(&self, id: u32) -> Option<LeaseKey> {
         self.keys.borrow().iter().find(|key| key.id == id).cloned()
     }
 
     /// Returns the IDs of all stored keys.
     #[must_use]
-    pub fn ids(&self) -> Vec<u32> {
+    pub(crate) fn ids(&self) -> Vec<u32> {
         self.keys.borrow().iter().map(|key| key.id).collect()
     }
 
     /// Returns the stored keys that are valid under the replicated state, the signing key first.
     #[must_use]
-    pub fn valid_keys(&self, desired: &LeaseKeys) -> Vec<LeaseKey> {
+    pub(crate) fn valid_keys(&self, desired: &LeaseKeys) -> Vec<LeaseKey> {
         desired.active_ids(self.ids()).into_iter().filter_map(|id| self.key(id)).collect()
     }
 
@@ -74,7 +74,7 @@ impl LeaseKeyring {
     /// # Errors
     ///
     /// If the identity file cannot be written.
-    pub fn add(&self, key: LeaseKey) -> Result<(), IdentityError> {
+    pub(crate) fn add(&self, key: LeaseKey) -> Result<(), IdentityError> {
         let others =
             self.keys.borrow().iter().filter(|known| known.id != key.id).cloned().collect();
         self.store([others, vec![key]].concat())
@@ -85,7 +85,7 @@ impl LeaseKeyring {
     /// # Errors
     ///
     /// If the identity file cannot be written.
-    pub fn forget_retired(&self, desired: &LeaseKeys) -> Result<(), IdentityError> {
+    pub(crate) fn forget_retired(&self, desired: &LeaseKeys) -> Result<(), IdentityError> {
         let remaining = self.valid_keys(desired);
         match remaining.is_empty() || remaining.len() == self.keys.borrow().len() {
             true => Ok(()),

@@ -31,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const FAST_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until `shutdown` is cancelled.
-pub async fn run(pki: Pki, shutdown: CancellationToken) {
+pub(crate) async fn run(pki: Pki, shutdown: CancellationToken) {
     let work = async {
         let (Some(keys), Some(credentials)) = (&pki.keys, &pki.credentials) else {
             return std::future::pending().await;

@@ -33,7 +33,7 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
 const UNREACHABLE_MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs until `shutdown` is cancelled.
-pub async fn run(pki: Pki, shutdown: CancellationToken) {
+pub(crate) async fn run(pki: Pki, shutdown: CancellationToken) {
     leader_task::run_while_leader(pki.fleet.raft.clone(), shutdown, |_, applied| {
         drive_rotations(pki.clone(), applied)
     })

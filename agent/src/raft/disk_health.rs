@@ -120,7 +120,7 @@ pub(super) fn check_not_regressed(store: &impl LogStore) -> Result<(), StoreErro
 
 /// Removes the file that marks `log` as having lost acknowledged entries. Safe for a new log, because no node relies on
 /// its old acknowledgements.
-pub fn clear_regressed(log: &Path) {
+pub(crate) fn clear_regressed(log: &Path) {
     // There is usually no marker.
     drop(std::fs::remove_file(regression_marker_path(log)));
 }

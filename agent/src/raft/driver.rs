@@ -51,7 +51,7 @@ pub trait Outbound: Send + 'static {
 }
 
 /// Callback that forwards vote gate requests, terms and voters to the lease thread. Must not block the Raft thread.
-pub type NotifyLease = Box<dyn Fn(Input) + Send>;
+pub(crate) type NotifyLease = Box<dyn Fn(Input) + Send>;
 
 /// Thresholds for log compaction. Reaching any maximum triggers a snapshot.
 #[derive(Clone, Copy, Debug)]

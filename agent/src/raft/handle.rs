@@ -92,7 +92,7 @@ impl RaftHandle {
 
     /// Returns the latency of the slowest recent log write, including its fsync.
     #[must_use]
-    pub fn slowest_write(&self) -> Duration {
+    pub(crate) fn slowest_write(&self) -> Duration {
         self.write_monitor.max_latency()
     }
 
@@ -113,7 +113,7 @@ impl RaftHandle {
     /// # Errors
     ///
     /// As [`Self::propose`].
-    pub async fn propose_at(
+    pub(crate) async fn propose_at(
         &self,
         unix_ms: u64,
         command: Command,
@@ -172,7 +172,7 @@ impl RaftHandle {
     }
 
     /// Demotes `peer`, the other of two voters, without its consent. Returns whether it was demoted.
-    pub async fn exclude(&self, peer: NodeId) -> bool {
+    pub(crate) async fn exclude(&self, peer: NodeId) -> bool {
         self.request_direct_write(DirectWrite::Exclude(peer)).await
     }
 
@@ -275,7 +275,7 @@ impl RaftHandle {
     }
 
     /// Records the gRPC address that `peer` reports for itself. Ignores an empty or invalid address.
-    pub fn record_peer_address(&self, peer: NodeId, address: &str) {
+    pub(crate) fn record_peer_address(&self, peer: NodeId, address: &str) {
         let Ok(address) = address.parse() else { return };
         self.peer_reported_addresses.send_if_modified(|addresses| {
             let has_room =
@@ -287,41 +287,41 @@ impl RaftHandle {
     /// Watches the gRPC addresses that peers report for themselves. The applied state may be too old to list these
     /// peers.
     #[must_use]
-    pub fn watch_peer_addresses(&self) -> watch::Receiver<BTreeMap<NodeId, SocketAddr>> {
+    pub(crate) fn watch_peer_addresses(&self) -> watch::Receiver<BTreeMap<NodeId, SocketAddr>> {
         self.peer_reported_addresses.subscribe()
     }
 
     /// Queues a directive from the lease thread. Never blocks.
-    pub fn send_directive(&self, directive: Directive) {
+    pub(crate) fn send_directive(&self, directive: Directive) {
         self.inbox.send(Job::Directive(directive));
     }
 
     /// Sets this node's election priority. If logs are equally up to date, a voter rejects a candidate of lower
     /// priority than its own, unless the candidate is the target of a leadership transfer.
-    pub fn set_priority(&self, priority: i64) {
+    pub(crate) fn set_priority(&self, priority: i64) {
         self.inbox.send(Job::SetPriority(priority));
     }
 
     /// Returns the monotonic time of the last message from a leader. An unchanged value shows that no leader is in
     /// contact.
     #[must_use]
-    pub fn leader_seen_at(&self) -> u64 {
+    pub(crate) fn leader_seen_at(&self) -> u64 {
         self.leader_seen_at.load(Ordering::Relaxed)
     }
 
     /// Signals that a peer closed a stream because it does not consider this node a member.
-    pub fn report_membership_rejected(&self) {
+    pub(crate) fn report_membership_rejected(&self) {
         self.membership_rejected.notify_one();
     }
 
     /// Waits until a peer closes a stream because it does not consider this node a member.
-    pub async fn wait_for_membership_rejection(&self) {
+    pub(crate) async fn wait_for_membership_rejection(&self) {
         self.membership_rejected.notified().await;
     }
 
     /// Handles this node's removal from the fleet: it steps down, and no longer campaigns, votes or acknowledges
     /// entries.
-    pub fn retire(&self) {
+    pub(crate) fn retire(&self) {
         self.inbox.send(Job::Retire);
     }
 

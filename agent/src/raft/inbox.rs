@@ -20,7 +20,7 @@ const MAX_QUEUED_MESSAGES: usize = 4096;
 
 /// A command from the lease thread to the Raft thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Directive {
+pub(crate) enum Directive {
     /// Perform the vote or campaign that is parked at the vote gate under this ticket.
     Pass(u64),
     /// Discard the vote or campaign that is parked at the vote gate under this ticket.

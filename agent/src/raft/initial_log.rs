@@ -13,7 +13,7 @@ use raft::eraftpb::{ConfState, Snapshot};
 use super::storage::{FIRST_INDEX, FIRST_TERM, LogStore, RedbStore, StoreError};
 use crate::node::identity::random_bits;
 
-pub const FIRST_NODE: NodeId = NodeId(1);
+pub(crate) const FIRST_NODE: NodeId = NodeId(1);
 
 /// Creates the log of a new fleet, with [`FIRST_NODE`] as its only member and voter. `join_tokens` is empty unless the
 /// fleet issues its own certificates. `document` becomes the first revision.
@@ -46,7 +46,7 @@ pub(crate) fn bootstrap_with_document(
 /// # Errors
 ///
 /// If two members share an ID or a name, or a member has ID 0.
-pub fn seed(fleet: &str, members: Vec<Member>) -> Result<State, Inconsistent> {
+pub(crate) fn seed(fleet: &str, members: Vec<Member>) -> Result<State, Inconsistent> {
     let next_id = members.iter().map(|member| member.id.0).max().unwrap_or(0) + 1;
     State::from_parts(Parts { fleet: fleet.to_owned(), members, next_id, ..Parts::default() })
 }
@@ -56,7 +56,7 @@ pub fn seed(fleet: &str, members: Vec<Member>) -> Result<State, Inconsistent> {
 /// # Errors
 ///
 /// If the log already belongs to a node, or cannot be written.
-pub fn join(log: &Path, id: NodeId, seed: &State) -> Result<(), StoreError> {
+pub(crate) fn join(log: &Path, id: NodeId, seed: &State) -> Result<(), StoreError> {
     super::clear_regressed(log);
     join_in(&mut RedbStore::open(log)?, id, seed)
 }
@@ -66,7 +66,11 @@ pub fn join(log: &Path, id: NodeId, seed: &State) -> Result<(), StoreError> {
 /// # Errors
 ///
 /// As [`join`].
-pub fn join_in<S: LogStore>(store: &mut S, id: NodeId, seed: &State) -> Result<(), StoreError> {
+pub(crate) fn join_in<S: LogStore>(
+    store: &mut S,
+    id: NodeId,
+    seed: &State,
+) -> Result<(), StoreError> {
     let data = convert::encode_snapshot(seed);
     store.install(id, Some(&Snapshot { data, ..Snapshot::default() }))
 }
@@ -76,7 +80,8 @@ pub fn join_in<S: LogStore>(store: &mut S, id: NodeId, seed: &State) -> Result<(
 /// # Errors
 ///
 /// As [`join`].
-pub fn bootstrap_store<S: LogStore>(
+#[cfg(test)]
+pub(crate) fn bootstrap_store<S: LogStore>(
     store: &mut S,
     fleet: &str,
     first: Candidate,

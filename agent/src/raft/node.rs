@@ -53,7 +53,8 @@ pub(crate) use self::replay::{into_store_error, read_stored_log};
 use super::status::RaftStatus;
 use super::storage::{Batch, LogStore, StoreError};
 use early_send::EarlySend;
-pub use inputs_and_effects::{Committed, NodeEffect, NodeInput, Refusal, TICK_MS};
+pub use inputs_and_effects::{Committed, NodeEffect, NodeInput};
+pub(crate) use inputs_and_effects::{Refusal, TICK_MS};
 pub(crate) use message_kind::has_leader_message;
 use message_kind::{is_from_leader, is_peer_message, is_vote_request};
 use node_down::PartnerDown;
@@ -210,7 +211,7 @@ impl<S: LogStore> Node<S> {
     }
 
     /// Enables retries of failed writes. Raft sees one slow write: no dependent message is sent until it succeeds.
-    pub fn retry_writes(&mut self, on_failure: OnFailure) {
+    pub(crate) fn retry_writes(&mut self, on_failure: OnFailure) {
         self.on_write_failure = on_failure;
     }
 
@@ -266,7 +267,7 @@ impl<S: LogStore> Node<S> {
     /// # Errors
     ///
     /// If the store fails. Effects not yet emitted are lost, which Raft tolerates, and all later flushes fail.
-    pub fn flush(&mut self, effects: &mut Vec<NodeEffect>) -> Result<(), StoreError> {
+    pub(crate) fn flush(&mut self, effects: &mut Vec<NodeEffect>) -> Result<(), StoreError> {
         self.flush_with(effects, None)
     }
 
@@ -291,7 +292,7 @@ impl<S: LogStore> Node<S> {
     /// # Errors
     ///
     /// If the store fails. No acknowledged data is lost.
-    pub fn close(mut self) -> Result<(), StoreError> {
+    pub(crate) fn close(mut self) -> Result<(), StoreError> {
         if self.unsaved_since_tick.is_some() && !self.store_failed {
             self.persist(Batch::default())?;
         }

@@ -74,7 +74,7 @@ pub struct RaftStatus {
 impl RaftStatus {
     /// Returns whether changes appear possible: a leader is known, and if it is this node, it has a quorum.
     #[must_use]
-    pub fn has_working_leader(&self) -> bool {
+    pub(crate) fn has_working_leader(&self) -> bool {
         self.leader.is_some() && (!self.leading || self.backed)
     }
 
@@ -93,7 +93,7 @@ impl RaftStatus {
     /// Returns the voters. A node that has just joined has no configuration until it receives a snapshot, and returns
     /// the desired voters for the members of `state` instead.
     #[must_use]
-    pub fn voters_of(&self, state: &State) -> BTreeSet<NodeId> {
+    pub(crate) fn voters_of(&self, state: &State) -> BTreeSet<NodeId> {
         match self.voters.is_empty() {
             true => membership::voters(state.members()),
             false => self.voters.clone(),

@@ -29,7 +29,7 @@ use raft::eraftpb::{ConfState, Entry, Snapshot};
 
 pub use self::memory::{Disk, Fault, MemoryStore};
 pub use self::redb::RedbStore;
-pub use log_index::LogMetadata;
+pub(crate) use log_index::LogMetadata;
 
 /// Index of a new fleet's initial snapshot. Above 0, so that a node that joins with an empty log is always sent a
 /// snapshot, which carries the configuration, rather than just entries.

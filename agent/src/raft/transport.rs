@@ -40,7 +40,7 @@ const MAX_BATCH_MESSAGES: usize = 64;
 /// Size at which no more messages are added to a batch.
 const TARGET_BATCH_BYTES: usize = 1 << 20;
 /// Maximum size of a batch, which one snapshot can fill. The receiver must accept this size.
-pub const MAX_BATCH_BYTES: usize = 64 << 20;
+pub(crate) const MAX_BATCH_BYTES: usize = 64 << 20;
 /// Delay before reopening a stream. Doubles up to [`MAX_RECONNECT_BACKOFF`].
 const MIN_RECONNECT_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_RECONNECT_BACKOFF: Duration = Duration::from_millis(500);

@@ -24,7 +24,7 @@ const MIN_ROUTE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 ///
 /// The receivers of `links` check their routes and rules whenever they are notified, because a link that goes down
 /// takes its routes along. They are therefore also notified if a route or rule may have been lost in another way.
-pub async fn monitor(
+pub(crate) async fn monitor(
     links: watch::Sender<Links>,
     address_events: mpsc::Sender<Event>,
     shutdown: CancellationToken,

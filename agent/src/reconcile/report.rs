@@ -125,7 +125,7 @@ impl NodeReport {
     /// Ignores health checks and discovery, because they can change continuously and a wait for convergence would never
     /// end.
     #[must_use]
-    pub fn converged_on(&self, state: &State) -> bool {
+    pub(crate) fn converged_on(&self, state: &State) -> bool {
         self.converged
             && self.revision == state.revision()
             && self.readiness == *state.all_readiness()

@@ -13,7 +13,7 @@ use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 /// # Errors
 ///
 /// Fails if the ownership record cannot be read or written, or the kernel state cannot be read.
-pub async fn teardown<K: Kernel>(
+pub(crate) async fn teardown<K: Kernel>(
     kernel: &mut K,
     record: &OwnerRecord,
 ) -> Result<Vec<String>, TeardownError> {

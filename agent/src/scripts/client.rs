@@ -15,7 +15,7 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a script did not run.
 #[derive(Debug, thiserror::Error)]
-pub enum ScriptError {
+pub(crate) enum ScriptError {
     /// `lvs-scripts.service` is not running.
     #[error("cannot reach the script runner at {}: {error}; see `systemctl status lvs-scripts`", socket.display())]
     Unreachable { socket: PathBuf, error: io::Error },
@@ -31,11 +31,11 @@ pub enum ScriptError {
 
 /// A client for this machine's script runner. Holds the path of the runner's socket.
 #[derive(Clone, Debug)]
-pub struct Runner(PathBuf);
+pub(crate) struct Runner(PathBuf);
 
 impl Runner {
     #[must_use]
-    pub fn in_run_dir(run_dir: &Path) -> Self {
+    pub(crate) fn in_run_dir(run_dir: &Path) -> Self {
         Self(protocol::socket_path(run_dir))
     }
 
@@ -45,7 +45,7 @@ impl Runner {
     /// # Errors
     ///
     /// Fails if the runner is unreachable or does not start the script.
-    pub async fn run(&self, request: &Request) -> Result<Ended, ScriptError> {
+    pub(crate) async fn run(&self, request: &Request) -> Result<Ended, ScriptError> {
         // A check must detect a missing runner before its own timeout, which would count as a failure of the real
         // server.
         let connect_timeout =
@@ -104,7 +104,7 @@ impl Runner {
     }
 
     /// Verifies all scripts, and returns an error message if the runner is unreachable or would refuse one.
-    pub async fn fault(&self) -> Option<String> {
+    pub(crate) async fn fault(&self) -> Option<String> {
         self.send_request(&Request::Verify, RESTART_TIMEOUT)
             .await
             .err()

@@ -50,7 +50,7 @@ impl Drop for KillOnDrop {
 
 /// A program's exit status and output summary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ended {
+pub(crate) struct Ended {
     /// The exit code, or `None` if a signal ended the program.
     pub code: Option<i32>,
     /// The exit status, with the first lines of standard output and standard error.

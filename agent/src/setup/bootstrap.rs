@@ -37,7 +37,7 @@ const JOIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the path of the Raft log.
 #[must_use]
-pub fn log_path(data_dir: &Path) -> PathBuf {
+pub(crate) fn log_path(data_dir: &Path) -> PathBuf {
     data_dir.join(RAFT_LOG_FILE)
 }
 
@@ -260,7 +260,7 @@ pub fn candidate(config: &Config) -> Candidate {
 
 /// Returns one line for each setting in `agent.toml` that differs from the node's member record.
 #[must_use]
-pub fn differences(config: &Config, member: &Member) -> Vec<String> {
+pub(crate) fn differences(config: &Config, member: &Member) -> Vec<String> {
     let mut lines = Vec::new();
     let mut compare = |key: &str, configured: String, recorded: String| {
         if configured != recorded {

@@ -233,7 +233,7 @@ impl Machine {
         self.draft.as_ref().is_some_and(|draft| draft.missing_keys.contains(&"addresses"))
     }
 
-    pub fn set_roles(&mut self, roles: &BTreeSet<Role>) {
+    pub(crate) fn set_roles(&mut self, roles: &BTreeSet<Role>) {
         self.config.roles.clone_from(roles);
     }
 
@@ -285,7 +285,7 @@ impl Machine {
     /// # Errors
     ///
     /// If the file cannot be written, or another process has created it in the meantime.
-    pub fn write_config_file(&self) -> Result<(), MachineError> {
+    pub(crate) fn write_config_file(&self) -> Result<(), MachineError> {
         let Some(draft @ ConfigDraft { path, .. }) = &self.draft else { return Ok(()) };
         let Config { name, roles, addresses, .. } = &self.config;
         let roles: Vec<String> = roles.iter().map(|role| role_name(*role).to_owned()).collect();

@@ -232,7 +232,7 @@ pub fn inspect(config: &Config) -> Result<Findings, RecoverError> {
 /// # Errors
 ///
 /// As [`inspect`].
-pub fn last_state(config: &Config) -> Result<(NodeId, State), RecoverError> {
+pub(crate) fn last_state(config: &Config) -> Result<(NodeId, State), RecoverError> {
     StoredNode::read(config).map(|disk| (disk.identity.id, disk.state))
 }
 

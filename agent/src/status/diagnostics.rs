@@ -11,7 +11,7 @@ type MetricsFuture = Pin<Box<dyn Future<Output = String> + Send>>;
 
 /// Access to this agent's diagnostic data. Cheap to clone.
 #[derive(Clone)]
-pub struct Diagnostics {
+pub(crate) struct Diagnostics {
     /// When the agent was started.
     pub started: Instant,
     /// The most recent log lines.
@@ -21,7 +21,7 @@ pub struct Diagnostics {
 
 impl Diagnostics {
     /// Creates the diagnostics of an agent that starts now. `render_metrics` renders the metrics text.
-    pub fn new<F>(log: LogBuffer, metrics: impl Fn() -> F + Send + Sync + 'static) -> Self
+    pub(crate) fn new<F>(log: LogBuffer, metrics: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = String> + Send + 'static,
     {
@@ -30,7 +30,7 @@ impl Diagnostics {
     }
 
     /// Renders the metrics in the OpenMetrics text format.
-    pub async fn metrics(&self) -> String {
+    pub(crate) async fn metrics(&self) -> String {
         (self.render_metrics)().await
     }
 }

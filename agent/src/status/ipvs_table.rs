@@ -19,7 +19,7 @@ use crate::node::owned_kernel_objects::OwnerRecord;
 
 /// Reads this node's kernel state for API requests, and identifies the objects that lvsmesh created.
 #[derive(Clone, Debug)]
-pub struct KernelReader {
+pub(crate) struct KernelReader {
     pub(crate) fleet: FleetHandle,
     pub(crate) owner_record: OwnerRecord,
     pub(crate) probe_templates: watch::Receiver<ProbeTemplates>,
@@ -30,7 +30,7 @@ pub struct KernelReader {
 /// # Errors
 ///
 /// [`CallError::NoIpvs`] if this kernel has no IPVS.
-pub async fn read(kernel: &KernelReader) -> Result<v1::ListIpvsResponse, CallError> {
+pub(crate) async fn read(kernel: &KernelReader) -> Result<v1::ListIpvsResponse, CallError> {
     let to_call_error = |error| map_kernel_error(&kernel.fleet, "read the IPVS table", error);
     let mut ipvs = Ipvs::open().await.map_err(to_call_error)?;
     let info = ipvs.info().await.map_err(to_call_error)?;

@@ -10,7 +10,7 @@ const MAX_BYTES: usize = 256 << 10;
 
 /// Ring buffer of formatted log lines, oldest first.
 #[derive(Clone, Debug, Default)]
-pub struct LogBuffer(Arc<Mutex<Lines>>);
+pub(crate) struct LogBuffer(Arc<Mutex<Lines>>);
 
 #[derive(Debug, Default)]
 struct Lines {
@@ -21,7 +21,7 @@ struct Lines {
 impl LogBuffer {
     /// Returns all buffered lines.
     #[must_use]
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let buffer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         buffer.lines.iter().map(String::as_str).collect()
     }

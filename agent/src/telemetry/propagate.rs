@@ -16,7 +16,7 @@ const TRACEPARENT: &str = "traceparent";
 
 /// The current span as a W3C `traceparent`; empty if there is no trace to continue.
 #[must_use]
-pub fn current_traceparent() -> String {
+pub(crate) fn current_traceparent() -> String {
     to_traceparent(&Span::current().context())
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn to_context(traceparent: &str) -> Context {
 
 /// Makes `span` a child of the possibly remote span in `traceparent`. Must be called before `span` is first entered. An
 /// empty or malformed `traceparent` has no effect.
-pub fn set_parent(span: &Span, traceparent: &str) {
+pub(crate) fn set_parent(span: &Span, traceparent: &str) {
     if traceparent.is_empty() {
         return;
     }
@@ -45,19 +45,13 @@ pub fn set_parent(span: &Span, traceparent: &str) {
 }
 
 /// Writes the current span's context into a request about to be sent.
-pub fn inject(metadata: &mut MetadataMap) {
+pub(crate) fn inject(metadata: &mut MetadataMap) {
     // A traceparent consists of hex digits and dashes, so it is always a valid metadata value.
     if let Ok(value) = MetadataValue::try_from(current_traceparent())
         && !value.is_empty()
     {
         metadata.insert(TRACEPARENT, value);
     }
-}
-
-/// Returns a request's `traceparent`, or an empty string if it has none.
-#[must_use]
-pub fn extract(metadata: &MetadataMap) -> String {
-    metadata.get(TRACEPARENT).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]
@@ -88,7 +82,7 @@ mod tests {
                 current_span_context()
             });
             let span = info_span!("callee");
-            set_parent(&span, &extract(&metadata));
+            set_parent(&span, metadata.get(TRACEPARENT).unwrap().to_str().unwrap());
             let callee = span.in_scope(current_span_context);
 
             assert!(caller.is_valid());
@@ -115,7 +109,6 @@ mod tests {
         let mut metadata = MetadataMap::new();
         inject(&mut metadata);
         assert!(metadata.is_empty());
-        assert_eq!(extract(&metadata), "");
         assert_eq!(current_traceparent(), "");
     }
 

@@ -27,6 +27,6 @@ pub fn queued() -> (NonBlocking, WorkerGuard) {
 
 /// Returns the number of lines dropped because the queue was full.
 #[must_use]
-pub fn dropped_lines() -> u64 {
+pub(crate) fn dropped_lines() -> u64 {
     DROPPED_LINES.get().map_or(0, |counter| counter.dropped_lines() as u64)
 }

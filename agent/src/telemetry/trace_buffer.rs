@@ -24,7 +24,7 @@ const MAX_TOTAL_SPANS: usize = 8192;
 const MAX_SPANS_PER_TRACE: usize = 1024;
 
 /// Name of the span that applies a log entry. It has a `revision` attribute if the entry created a revision.
-pub const APPLY: &str = "raft.apply";
+pub(crate) const APPLY: &str = "raft.apply";
 /// The span attributes that are stored, in addition to the name and timestamps.
 const STORED_ATTRIBUTES: [&str; 8] = [
     "revision",
@@ -39,7 +39,7 @@ const STORED_ATTRIBUTES: [&str; 8] = [
 
 /// Span processor that buffers recent traces. Shared by all threads.
 #[derive(Clone, Debug, Default)]
-pub struct TraceBuffer(Arc<Mutex<Traces>>);
+pub(crate) struct TraceBuffer(Arc<Mutex<Traces>>);
 
 #[derive(Debug, Default)]
 struct Traces {
@@ -73,7 +73,7 @@ impl TraceBuffer {
 
     /// Returns the hex ID and the steps of the trace that created `revision`. The caller fills in the node names.
     #[must_use]
-    pub fn recall(&self, revision: u64) -> Option<(String, Vec<Step>)> {
+    pub(crate) fn recall(&self, revision: u64) -> Option<(String, Vec<Step>)> {
         let (id, spans) = {
             let traces = self.lock();
             let has_revision = |trace: &&Trace| trace.revisions.contains(&revision);
@@ -186,7 +186,7 @@ impl StoredSpan {
 
 /// Returns the current time in Unix microseconds.
 #[must_use]
-pub fn now_us() -> u64 {
+pub(crate) fn now_us() -> u64 {
     micros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 

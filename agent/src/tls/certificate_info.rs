@@ -10,7 +10,7 @@ const MAX_CHAIN_LEN: usize = 8;
 
 /// A CA that a node trusts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TrustedCa {
+pub(crate) struct TrustedCa {
     pub pin: Pin,
     /// Subject of the CA certificate.
     pub name: String,
@@ -20,7 +20,7 @@ pub struct TrustedCa {
 
 /// Summary of a node's certificate and its trusted CAs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CertificateInfo {
+pub(crate) struct CertificateInfo {
     /// Expiry time of the node's certificate in Unix seconds.
     pub end: u64,
     /// The trusted CA that issued the node's certificate.
@@ -55,13 +55,13 @@ impl CertificateInfo {
 
     /// Whether the node trusts the CA with this pin.
     #[must_use]
-    pub fn trusts(&self, pin: Pin) -> bool {
+    pub(crate) fn trusts(&self, pin: Pin) -> bool {
         self.trusts.iter().any(|ca| ca.pin == pin)
     }
 
     /// Converts to the API message, leaving the node's name empty.
     #[must_use]
-    pub fn to_proto(&self) -> v1::NodeCertificate {
+    pub(crate) fn to_proto(&self) -> v1::NodeCertificate {
         let authority = |ca: &TrustedCa| v1::Authority {
             id: ca.pin.to_string(),
             name: ca.name.clone(),

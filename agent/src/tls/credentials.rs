@@ -24,7 +24,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use super::certificate_info::CertificateInfo;
 use super::expiry::Expiry;
 use super::member_verifier::{MemberKeys, MemberVerifier};
-pub use super::peer_identity::SERVER_NAME;
+pub(crate) use super::peer_identity::SERVER_NAME;
 use super::peer_identity::{Peer, PeerError, PeerKind, San, subject_alt_names};
 use crate::config::TlsFiles;
 
@@ -117,7 +117,10 @@ impl Credentials {
     /// # Errors
     ///
     /// As [`Self::load`].
-    pub fn load_issued_by_built_in_ca(files: &TlsFiles, name: &str) -> Result<Self, TlsError> {
+    pub(crate) fn load_issued_by_built_in_ca(
+        files: &TlsFiles,
+        name: &str,
+    ) -> Result<Self, TlsError> {
         Self::load_for_ca_kind(CaKind::BuiltIn, files, name)
     }
 
@@ -131,7 +134,7 @@ impl Credentials {
 
     /// Sets the keys of the current members, whose certificates are accepted regardless of the wall clock. Only a fleet
     /// with the built-in CA records keys.
-    pub fn set_member_keys(&self, join_tokens: &JoinTokens) {
+    pub(crate) fn set_member_keys(&self, join_tokens: &JoinTokens) {
         self.member_keys.replace(join_tokens.keys().map(|(_, key)| *key).collect());
     }
 
@@ -164,7 +167,7 @@ impl Credentials {
     /// # Errors
     ///
     /// If it belongs to another fleet.
-    pub fn check_fleet(&self, fleet: &str) -> Result<(), TlsError> {
+    pub(crate) fn check_fleet(&self, fleet: &str) -> Result<(), TlsError> {
         match self.own.fleet == fleet {
             true => Ok(()),
             false => Err(TlsError::OtherFleet {
@@ -180,7 +183,7 @@ impl Credentials {
     /// # Errors
     ///
     /// If the certificate is valid only for clients.
-    pub fn check_purpose(&self) -> Result<(), TlsError> {
+    pub(crate) fn check_purpose(&self) -> Result<(), TlsError> {
         match self.loaded_tls.borrow().allows_server_auth {
             true => Ok(()),
             false => Err(TlsError::Purpose { path: self.files.cert.clone() }),
@@ -195,7 +198,7 @@ impl Credentials {
 
     /// Returns a summary of the certificate and the trusted CAs.
     #[must_use]
-    pub fn certificate_info(&self) -> Arc<CertificateInfo> {
+    pub(crate) fn certificate_info(&self) -> Arc<CertificateInfo> {
         Arc::clone(&self.loaded_tls.borrow().certificate_info)
     }
 

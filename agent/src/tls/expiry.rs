@@ -112,7 +112,7 @@ impl Expiry {
 
     /// Whether the certificate is not valid yet, because this clock or its issuer's was wrong.
     #[must_use]
-    pub fn is_premature(&self, now: SystemTime) -> bool {
+    pub(crate) fn is_premature(&self, now: SystemTime) -> bool {
         now < UNIX_EPOCH + Duration::from_secs(self.valid_from)
     }
 
@@ -125,7 +125,7 @@ impl Expiry {
     /// Returns the renewal time. `jitter` selects a point between half (0) and three quarters (255) of the lifetime, so
     /// that nodes do not all renew at once. The CA's expiry does not count, because a renewal cannot postpone it.
     #[must_use]
-    pub fn renewal(&self, jitter: u8) -> SystemTime {
+    pub(crate) fn renewal(&self, jitter: u8) -> SystemTime {
         let quarter = self.valid_until.saturating_sub(self.valid_from) / 4;
         let remaining = 2 * quarter - quarter * u64::from(jitter) / 255;
         UNIX_EPOCH + Duration::from_secs(self.valid_until.saturating_sub(remaining))

@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 /// SHA-256 of a public key's SubjectPublicKeyInfo. The replicated state records keys in this form.
-pub type Fingerprint = [u8; 32];
+pub(crate) type Fingerprint = [u8; 32];
 
 /// Identifies a CA: the first 20 bytes of the SHA-256 of its SubjectPublicKeyInfo (as in RFC 7469).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,13 +44,13 @@ impl fmt::Display for Pin {
 
 /// Returns the public key (SubjectPublicKeyInfo) of a DER certificate.
 #[must_use]
-pub fn key_of(certificate: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn key_of(certificate: &[u8]) -> Option<Vec<u8>> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     Some(certificate.public_key().raw.to_vec())
 }
 
 /// Returns the key fingerprint of a DER certificate.
 #[must_use]
-pub fn fingerprint_of(certificate: &[u8]) -> Option<Fingerprint> {
+pub(crate) fn fingerprint_of(certificate: &[u8]) -> Option<Fingerprint> {
     Some(Sha256::digest(key_of(certificate)?).into())
 }

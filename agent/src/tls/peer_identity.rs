@@ -12,7 +12,7 @@ use super::fingerprint::fingerprint_of;
 
 /// The DNS name in every node's certificate. It is constant because nodes are reached by address, and addresses change.
 /// The name only marks an lvsmesh agent. The CA identifies the fleet.
-pub const SERVER_NAME: &str = "lvsmesh";
+pub(crate) const SERVER_NAME: &str = "lvsmesh";
 
 /// Prefix of the URI with an operator's role. The URI is separate so that releases without roles ignore it and still
 /// read the name.
@@ -53,7 +53,7 @@ impl fmt::Display for Peer {
 
 /// The caller's identity. Stored in the extensions of every request that reaches a handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Caller {
+pub(crate) enum Caller {
     /// Authenticated by a client certificate.
     Certified(Peer),
     /// A local user on the Unix socket of the node with this name.
@@ -67,7 +67,7 @@ pub enum Caller {
 impl Caller {
     /// Whether the caller may act on behalf of another caller, as agents do when they forward writes to the leader.
     #[must_use]
-    pub fn speaks_for_others(&self) -> bool {
+    pub(crate) fn speaks_for_others(&self) -> bool {
         match self {
             Self::Certified(peer) => peer.kind == PeerKind::Node,
             Self::Local(_) | Self::Stranger => false,
@@ -78,7 +78,7 @@ impl Caller {
 
 /// The authorization result of an accepted call. Stored in the request's extensions next to the [`Caller`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Grant {
+pub(crate) struct Grant {
     /// Role of the original caller, even if the call was forwarded.
     pub role: OperatorRole,
     /// If set, the name of the only node that the call may affect, because the role lacks fleet-wide access.
@@ -115,7 +115,7 @@ fn valid_role_uris() -> String {
 
 /// Returns the certificate URI that grants `role`.
 #[must_use]
-pub fn role_uri(role: OperatorRole) -> String {
+pub(crate) fn role_uri(role: OperatorRole) -> String {
     format!("{ROLE_URI_PREFIX}{role}")
 }
 
@@ -125,7 +125,7 @@ impl Peer {
     /// # Errors
     ///
     /// If the certificate cannot be parsed, does not have exactly one valid SPIFFE URI, or has an invalid role.
-    pub fn from_der(der: &[u8]) -> Result<Self, PeerError> {
+    pub(crate) fn from_der(der: &[u8]) -> Result<Self, PeerError> {
         let names = subject_alt_names(der)?;
         let uris = |predicate: fn(&str) -> bool| {
             let uris = names.iter().filter_map(|name| match name {

@@ -116,7 +116,7 @@ pub fn reason(status: &Status) -> Option<&str> {
 
 /// Formats an error status as one line, including its root cause.
 #[must_use]
-pub fn one_line(status: &Status) -> String {
+pub(crate) fn one_line(status: &Status) -> String {
     let source = std::error::Error::source(status);
     let root_cause = std::iter::successors(source, |error| error.source()).last();
     match root_cause.map(ToString::to_string).filter(|root_cause| root_cause != status.message()) {

@@ -23,13 +23,13 @@ use super::routed_channel::RoutedChannel;
 use crate::tls::credentials::{Credentials, SERVER_NAME};
 
 /// Timeout for the TCP handshake, and again for the TLS handshake.
-pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// HTTP/2 keepalive ping interval and timeout. A peer that lost power is detected after their sum, whereas TCP alone
 /// would take minutes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Handshake and keepalive timeout for `lvs-agent join`, which makes only one attempt, unlike a running agent.
-pub const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Opens channels to agents.
 #[derive(Clone, Debug, Default)]
@@ -79,7 +79,7 @@ impl Connector {
 
     /// Makes the channels wait up to [`JOIN_TIMEOUT`] for a busy agent.
     #[must_use]
-    pub const fn for_joining(mut self) -> Self {
+    pub(crate) const fn for_joining(mut self) -> Self {
         self.uses_join_timeout = true;
         self
     }
@@ -196,7 +196,7 @@ fn certificate_error(error: &io::Error) -> Option<&CertificateError> {
 
 /// Whether the connection failed because the peer's certificate is from an untrusted CA.
 #[must_use]
-pub fn is_untrusted_ca_error(error: &io::Error) -> bool {
+pub(crate) fn is_untrusted_ca_error(error: &io::Error) -> bool {
     // All CAs of a fleet have the same name, so another CA of this fleet causes a bad signature.
     matches!(
         certificate_error(error),

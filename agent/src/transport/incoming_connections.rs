@@ -22,7 +22,9 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Returns the stream of accepted connections. Neither a failed connection nor running out of file descriptors ends the
 /// stream.
-pub fn connections(listener: TcpListener) -> impl Stream<Item = Result<TcpStream, Infallible>> {
+pub(crate) fn connections(
+    listener: TcpListener,
+) -> impl Stream<Item = Result<TcpStream, Infallible>> {
     stream::unfold((listener, false), |(listener, mut error_logged)| async move {
         loop {
             match listener.accept().await {
@@ -45,16 +47,8 @@ pub fn connections(listener: TcpListener) -> impl Stream<Item = Result<TcpStream
 }
 
 /// Returns the stream of TLS connections whose client certificate is from the fleet's CA. With the built-in CA, clients
-/// without a certificate are accepted too.
-pub fn tls_connections(
-    listener: TcpListener,
-    credentials: Credentials,
-) -> impl Stream<Item = Result<TlsStream<TcpStream>, Infallible>> {
-    tls_connections_with_reserve(listener, credentials, |_| false)
-}
-
-/// Like [`tls_connections`], with reserved handshakes for the addresses that pass `is_member`.
-pub(crate) fn tls_connections_with_reserve(
+/// without a certificate are accepted too. Handshakes are reserved for the addresses that pass `is_member`.
+pub(crate) fn tls_connections(
     listener: TcpListener,
     credentials: Credentials,
     is_member: impl Fn(IpAddr) -> bool,
@@ -145,7 +139,7 @@ mod tests {
         let server = Credentials::load(&server_files, "lvs-1").unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let mut incoming = pin!(tls_connections(listener, server.clone()));
+        let mut incoming = pin!(tls_connections(listener, server.clone(), |_| false));
 
         let renew = |files: &crate::config::TlsFiles, credentials: &Credentials| {
             let uri = format!("spiffe://web/{}", credentials.own);
@@ -180,7 +174,7 @@ mod tests {
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let mut incoming = pin!(tls_connections(listener, load(&fleet_ca, "lvs-1")));
+        let mut incoming = pin!(tls_connections(listener, load(&fleet_ca, "lvs-1"), |_| false));
         let untrusted = load(&other_ca, "lvs-2");
         let _stalled = TcpStream::connect(address).await.unwrap();
         let client = load(&fleet_ca, "lvs-2");
@@ -203,8 +197,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let member = load("lvs-2").client_config();
-        let incoming =
-            tls_connections_with_reserve(listener, load("lvs-1"), move |from| from == address.ip());
+        let incoming = tls_connections(listener, load("lvs-1"), move |from| from == address.ip());
         tokio::spawn(incoming.collect::<Vec<_>>());
         let mut stalled = Vec::new();
         for source in 0..MAX_CONCURRENT_HANDSHAKES {
@@ -225,8 +218,7 @@ mod tests {
         for (is_member, limit) in [(false, 256), (true, 512)] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap();
-            let incoming =
-                tls_connections_with_reserve(listener, load("lvs-1"), move |_| is_member);
+            let incoming = tls_connections(listener, load("lvs-1"), move |_| is_member);
             let (sender, mut accepted) = tokio::sync::mpsc::unbounded_channel();
             tokio::spawn(incoming.map(move |it| sender.send(it).is_ok()).count());
             let started_at = std::time::Instant::now();

@@ -13,7 +13,7 @@ const MAX_SOURCES: usize = 1024;
 
 /// Sliding-window rate limiter, keyed by source address.
 #[derive(Clone, Debug, Default)]
-pub struct RateLimiter(Arc<Mutex<BTreeMap<IpAddr, VecDeque<Instant>>>>);
+pub(crate) struct RateLimiter(Arc<Mutex<BTreeMap<IpAddr, VecDeque<Instant>>>>);
 
 impl RateLimiter {
     /// Records an attempt from `from`.
@@ -21,7 +21,7 @@ impl RateLimiter {
     /// # Errors
     ///
     /// If the limit is exceeded. The error is the time until the next attempt is allowed.
-    pub fn begin(&self, from: IpAddr, now: Instant) -> Result<(), Duration> {
+    pub(crate) fn begin(&self, from: IpAddr, now: Instant) -> Result<(), Duration> {
         let mut sources = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut source = source_key(from);
         if sources.len() >= MAX_SOURCES && !sources.contains_key(&source) {
@@ -42,7 +42,7 @@ impl RateLimiter {
     }
 
     /// Removes the latest attempt from `from` from the count, because it succeeded.
-    pub fn forgive(&self, from: IpAddr) {
+    pub(crate) fn forgive(&self, from: IpAddr) {
         let mut sources = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(attempts) = sources.get_mut(&source_key(from)) {
             attempts.pop_back();

@@ -20,7 +20,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A bound Unix socket. Its file is removed on drop.
 #[derive(Debug)]
-pub struct LocalSocket {
+pub(crate) struct LocalSocket {
     listener: UnixListener,
     path: PathBuf,
 }
@@ -31,7 +31,7 @@ impl LocalSocket {
     /// # Errors
     ///
     /// If the directory cannot be written to, or its path is too long for a socket (about 90 bytes).
-    pub fn bind(run_dir: &Path) -> io::Result<Self> {
+    pub(crate) fn bind(run_dir: &Path) -> io::Result<Self> {
         Self::bind_as(run_dir, SOCKET_FILE)
     }
 
@@ -50,7 +50,7 @@ impl LocalSocket {
     }
 
     /// Returns the stream of connections from authorized users.
-    pub fn connections(self) -> impl Stream<Item = Result<UnixStream, Infallible>> {
+    pub(crate) fn connections(self) -> impl Stream<Item = Result<UnixStream, Infallible>> {
         stream::unfold(self, |socket| async move {
             loop {
                 match socket.listener.accept().await {

@@ -19,7 +19,7 @@ pub(super) const SESSION_COOKIE: &str = "__Host-lvsmesh";
 
 /// The agent's handles that the web UI uses.
 #[derive(Clone, Debug)]
-pub struct WebUi {
+pub(crate) struct WebUi {
     pub(crate) fleet: FleetHandle,
     pub(crate) kernel: KernelReader,
     pub(crate) last_checks: LastChecks,

@@ -49,14 +49,14 @@ pub enum CertificateError {
 
 /// Paths of a PEM certificate and its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pair {
+pub(crate) struct Pair {
     pub cert: PathBuf,
     pub key: PathBuf,
 }
 
 /// The web UI's certificate, reloaded or renewed as needed.
 #[derive(Debug)]
-pub struct UiCertificate {
+pub(crate) struct UiCertificate {
     files: Pair,
     /// The names and addresses of the self-signed certificate. `None` for configured files.
     self_signed_names: Option<Vec<String>>,
@@ -77,7 +77,7 @@ impl UiCertificate {
     /// # Errors
     ///
     /// If the files are unreadable or invalid.
-    pub fn from_files(files: Pair) -> Result<Self, CertificateError> {
+    pub(crate) fn from_files(files: Pair) -> Result<Self, CertificateError> {
         let loaded = Mutex::new((Instant::now(), LoadedCertificate::read(&files)?));
         Ok(Self { files, self_signed_names: None, loaded })
     }
@@ -88,7 +88,7 @@ impl UiCertificate {
     /// # Errors
     ///
     /// If the certificate cannot be generated or written.
-    pub fn self_signed(dir: &Path, names: Vec<String>) -> Result<Self, CertificateError> {
+    pub(crate) fn self_signed(dir: &Path, names: Vec<String>) -> Result<Self, CertificateError> {
         let files = Pair { cert: dir.join("cert.pem"), key: dir.join("key.pem") };
         let existing =
             LoadedCertificate::read(&files).ok().filter(|existing| existing.is_valid_for(&names));
@@ -106,13 +106,13 @@ impl UiCertificate {
     /// Returns the SHA-256 of the self-signed certificate, formatted as in browsers. Returns `None` for configured
     /// files, which browsers verify themselves.
     #[must_use]
-    pub fn fingerprint(&self) -> Option<String> {
+    pub(crate) fn fingerprint(&self) -> Option<String> {
         self.self_signed_names.as_ref().map(|_| self.current().fingerprint)
     }
 
     /// Returns the TLS configuration for a new connection.
     #[must_use]
-    pub fn config(&self) -> Arc<ServerConfig> {
+    pub(crate) fn config(&self) -> Arc<ServerConfig> {
         self.current().config
     }
 

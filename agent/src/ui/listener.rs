@@ -43,7 +43,7 @@ pub(super) struct Authenticated(pub(super) Arc<Notify>);
 
 /// The web UI's bound TCP listener.
 #[derive(Debug)]
-pub struct UiListener(TcpListener);
+pub(crate) struct UiListener(TcpListener);
 
 impl UiListener {
     /// Binds `address`.
@@ -51,13 +51,13 @@ impl UiListener {
     /// # Errors
     ///
     /// If the address is in use or unavailable.
-    pub async fn bind(address: SocketAddr) -> Result<Self, ListenError> {
+    pub(crate) async fn bind(address: SocketAddr) -> Result<Self, ListenError> {
         let bound = TcpListener::bind(address).await;
         bound.map(Self).map_err(|source| ListenError { address, source })
     }
 
     /// Serves the web UI until the agent stops. Uses plain HTTP if there is no certificate.
-    pub async fn serve(self, ui: WebUi) {
+    pub(crate) async fn serve(self, ui: WebUi) {
         let certificate = ui.sessions.as_ref().and_then(|sessions| sessions.shown.clone());
         let router = router(ui.clone());
         let mut slots = ConnectionSlots::new(MAX_CONNECTIONS);

@@ -19,14 +19,14 @@ use crate::node::private_file;
 use crate::tls::fingerprint::Fingerprint;
 
 /// Validity of a login link.
-pub const LOGIN_TOKEN_LIFETIME: Duration = Duration::from_secs(600);
+pub(crate) const LOGIN_TOKEN_LIFETIME: Duration = Duration::from_secs(600);
 /// Maximum number of unused login tokens. Legitimate use stays far below this.
 const MAX_LOGIN_TOKENS: usize = 100;
 const MAX_COOKIE_LEN: usize = 1000;
 
 /// A logged-in browser.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Session {
+pub(crate) struct Session {
     /// The user, named as in the history: `operator/ada`, `local/lvs-1`.
     pub name: String,
     /// Key fingerprint of the certificate that requested the login link. `None` for a local user on a fleet node.
@@ -38,7 +38,7 @@ pub struct Session {
 impl Session {
     /// Whether the session has not expired and its certificate has not been revoked.
     #[must_use]
-    pub fn is_valid(&self, state: &State, now_ms: u64) -> bool {
+    pub(crate) fn is_valid(&self, state: &State, now_ms: u64) -> bool {
         let is_revoked =
             |key| !state.join_tokens().are_unused() && state.operators().of_key(&key).is_none();
         now_ms < self.end_ms && !self.key.is_some_and(is_revoked)
@@ -50,7 +50,7 @@ type LoginTokens = BTreeMap<[u8; 32], (Instant, Session)>;
 
 /// Issues and verifies login tokens and session cookies. Clones share the tokens.
 #[derive(Clone, Debug)]
-pub struct Sessions {
+pub(crate) struct Sessions {
     /// The web UI's origin, such as `https://192.0.2.1:7403`.
     pub origin: String,
     /// The web UI's certificate. `None` without TLS.
@@ -75,7 +75,7 @@ impl Sessions {
     /// # Errors
     ///
     /// If the file cannot be read or written, or random number generation fails.
-    pub fn open(
+    pub(crate) fn open(
         fleet: &str,
         secret_path: &Path,
         origin: String,
@@ -104,7 +104,7 @@ impl Sessions {
     /// # Errors
     ///
     /// If random number generation fails.
-    pub fn issue_login_token(&self, session: Session, now: Instant) -> io::Result<String> {
+    pub(crate) fn issue_login_token(&self, session: Session, now: Instant) -> io::Result<String> {
         let mut random_bytes = [0; 20];
         getrandom::fill(&mut random_bytes).map_err(io::Error::other)?;
         let token = BASE32_NOPAD.encode(&random_bytes).to_ascii_lowercase();
@@ -123,7 +123,7 @@ impl Sessions {
 
     /// Consumes a login token. Returns its session, unless the token is unknown or has expired.
     #[must_use]
-    pub fn redeem_login_token(&self, token: &str, now: Instant) -> Option<Session> {
+    pub(crate) fn redeem_login_token(&self, token: &str, now: Instant) -> Option<Session> {
         // The lookup is by digest, so its timing reveals nothing about other tokens.
         let digest: [u8; 32] = Sha256::digest(token.trim().to_ascii_lowercase()).into();
         let mut tokens = self.login_tokens.lock().unwrap_or_else(PoisonError::into_inner);
@@ -135,7 +135,7 @@ impl Sessions {
 
     /// Returns the signed cookie value for `session`.
     #[must_use]
-    pub fn sign_cookie(&self, session: &Session) -> String {
+    pub(crate) fn sign_cookie(&self, session: &Session) -> String {
         let key = session.key.map_or_else(String::new, |key| HEXLOWER.encode(&key));
         let payload = format!("{}\n{key}\n{}", session.end_ms, session.name);
         let tag = self.cookie_hmac(payload.as_bytes()).finalize().into_bytes();
@@ -144,7 +144,7 @@ impl Sessions {
 
     /// Returns the session in a cookie, or `None` if this node did not sign the cookie.
     #[must_use]
-    pub fn verify_cookie(&self, cookie: &str) -> Option<Session> {
+    pub(crate) fn verify_cookie(&self, cookie: &str) -> Option<Session> {
         let (payload, tag) = cookie.split_once('.').filter(|_| cookie.len() <= MAX_COOKIE_LEN)?;
         let payload = BASE64URL_NOPAD.decode(payload.as_bytes()).ok()?;
         let tag = BASE64URL_NOPAD.decode(tag.as_bytes()).ok()?;

@@ -119,7 +119,7 @@ pub fn describe_first_regression(state: &State, facts: &Facts) -> Option<String>
 
 /// Describes each service or VIP group in `healthy_before` that still exists and now fails.
 #[must_use]
-pub fn describe_regressions(
+pub(crate) fn describe_regressions(
     state: &State,
     facts: &Facts,
     healthy_before: &[String],

@@ -23,9 +23,7 @@ pub use simulation::{SimulatedSet, simulate_failures};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-pub use client_effects::{
-    ClientEffect, Impact, LiveDirectors, client_effects, tried_client_effects,
-};
+pub use client_effects::{Impact, LiveDirectors, client_effects, tried_client_effects};
 pub use keys::key_impact;
 pub use simulation::{Simulation, simulate};
 pub use standbys::{lost_standby_warnings, no_standby_notes};

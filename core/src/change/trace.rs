@@ -59,7 +59,7 @@ impl Offset {
 
     /// Whether the offset exceeds the measurement error.
     #[must_use]
-    pub const fn is_significant(self) -> bool {
+    pub(crate) const fn is_significant(self) -> bool {
         self.ahead_us.unsigned_abs() > self.error_us
     }
 }

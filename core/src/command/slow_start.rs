@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 /// The value of [`SlowStartStep::tenths`] at full weight.
-pub const FULL_WEIGHT_TENTHS: u8 = 10;
+pub(crate) const FULL_WEIGHT_TENTHS: u8 = 10;
 
 /// The slow start progress of one real server.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::finding::{Check, Finding};
 
 /// The remedy for a `run_dir` that is not on a tmpfs.
-pub const RUN_DIR: &str = "set `run_dir` at the top of agent.toml to a directory below /run";
+pub(crate) const RUN_DIR: &str = "set `run_dir` at the top of agent.toml to a directory below /run";
 
 const MIB: u64 = 1 << 20;
 /// Free space below which the doctor reports a fault. Rewriting a document with its history may need this much.

@@ -19,7 +19,7 @@ pub(super) use change_summary_line::REAL_SERVER_PREFIX;
 pub use change_summary_line::{Change, Detail, Effect};
 pub(super) use compare::{Difference, diff_named_objects, format_list};
 pub(super) use default_values::{Literal, literal};
-pub use object_declarations::{Enumeration, Key, Kind, Object};
+pub use object_declarations::{Key, Kind, Object};
 pub use read::{At, Map, boolean, list, string};
 pub(super) use read::{
     Keywords, PLACEHOLDER_ADDRESS, address, duration, integer, network, non_empty, number,

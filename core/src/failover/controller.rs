@@ -125,7 +125,7 @@ impl Controller {
     }
 
     /// Updates the interval of tracked items after a configuration reload.
-    pub const fn set_track_interval(&mut self, interval: Duration) {
+    pub(crate) const fn set_track_interval(&mut self, interval: Duration) {
         (self.track_interval, self.damping.track_interval) = (interval, interval);
     }
 

@@ -11,7 +11,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use damping::{CONFIRM_DELAY, Damping};
+pub(crate) use damping::{CONFIRM_DELAY, Damping};
 
 use crate::health::probes::HealthView;
 use crate::vrrp::no_quorum_fallback::Policy;
@@ -130,7 +130,7 @@ impl Deficit {
     /// Returns whether the holder releases its lease even if no successor can be elected. It does if it cannot serve a
     /// VIP group and `policy` lets the other director take over without a lease.
     #[must_use]
-    pub fn outweighs_lease(&self, policy: Policy) -> bool {
+    pub(crate) fn outweighs_lease(&self, policy: Policy) -> bool {
         matches!(self.criterion, Criterion::AnyGroup | Criterion::Groups)
             && !self.needs_lease
             && policy == Policy::Vrrp

@@ -18,15 +18,15 @@ use crate::time::Mono;
 /// Nominal interval at which the holder polls the preferred directors.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum time between two polls for a director to count as continuously eligible.
-pub const MAX_POLL_GAP: Duration = Duration::from_secs(5);
+pub(crate) const MAX_POLL_GAP: Duration = Duration::from_secs(5);
 /// A failback counts as failed if the VIPs return to the same holder within this time.
-pub const FLAP_WINDOW: Duration = Duration::from_secs(60);
+pub(crate) const FLAP_WINDOW: Duration = Duration::from_secs(60);
 /// Backoff after the first failed failback. Doubles after each further failure.
-pub const FIRST_PAUSE: Duration = Duration::from_secs(10);
+pub(crate) const FIRST_PAUSE: Duration = Duration::from_secs(10);
 /// Maximum backoff after failed failbacks.
-pub const LONGEST_PAUSE: Duration = Duration::from_secs(640);
+pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(640);
 /// Time after an operator's move is announced within which this node must get the VIPs for the move to count as manual.
-pub const MANUAL_MOVE_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const MANUAL_MOVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The result of polling one preferred director.
 #[derive(Clone, Debug, PartialEq, Eq)]

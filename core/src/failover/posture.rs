@@ -77,7 +77,7 @@ impl Posture {
     /// Returns the takeover policy for `group`, whose `vrrp.priority` is `configured`. `has_arbiters` is whether the
     /// group has explicit `arbiters`.
     #[must_use]
-    pub fn takeover_policy(
+    pub(crate) fn takeover_policy(
         &self,
         group: &str,
         configured: u8,

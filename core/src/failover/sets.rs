@@ -177,7 +177,7 @@ impl FleetView {
     /// Whether `holder` would take the set back from `to`, because only `to` advertises a lowered priority. That lasts
     /// until its controller's next step after the fault has ended.
     #[must_use]
-    pub fn would_preempt_successor(&self, holder: NodeId, to: NodeId) -> bool {
+    pub(crate) fn would_preempt_successor(&self, holder: NodeId, to: NodeId) -> bool {
         let is_lowered = |id: NodeId| self.nodes.get(&id).is_some_and(|node| node.lowered);
         is_lowered(to) && !is_lowered(holder)
     }

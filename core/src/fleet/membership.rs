@@ -15,11 +15,11 @@ use crate::model::{Member, NodeId};
 pub const MAX_VOTING_DIRECTORS: usize = 5;
 
 /// Number of voters needed to tolerate a failure. With fewer directors, real servers vote as witnesses.
-pub const FEWEST_VOTERS: usize = 3;
+pub(crate) const FEWEST_VOTERS: usize = 3;
 
 /// Maximum number of committed entries that a learner may lack when it is promoted. A voter that lags further would
 /// only delay commits.
-pub const MAX_PROMOTION_LAG: u64 = 64;
+pub(crate) const MAX_PROMOTION_LAG: u64 = 64;
 
 /// A single membership change. Each affects at most one voter, so that the old and new majorities overlap (Ongaro,
 /// *Consensus: Bridging Theory and Practice*, §4.1).

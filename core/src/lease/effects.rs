@@ -16,7 +16,7 @@ pub struct Effects {
 
 impl Effects {
     /// Maximum number of effects of one step.
-    pub const CAPACITY: usize = 48;
+    pub(crate) const CAPACITY: usize = 48;
 
     #[must_use]
     pub const fn new() -> Self {

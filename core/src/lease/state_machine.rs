@@ -35,7 +35,7 @@ pub struct Status {
 impl Lease {
     /// Whether `node` has made a promise to this node in the current tenure, and that promise still counts.
     #[must_use]
-    pub fn has_promised(&self, node: NodeId, now: Mono) -> bool {
+    pub(crate) fn has_promised(&self, node: NodeId, now: Mono) -> bool {
         let has_valid_promise =
             |voter: &Voter| voter.acked_hold_sent_at.is_some() && voter.promise_valid_until > now;
         self.tenure.is_some() && self.voters.get(node).is_some_and(has_valid_promise)

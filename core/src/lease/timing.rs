@@ -8,11 +8,11 @@
 use std::time::Duration;
 
 /// The longest promise that a voter makes. A restarted voter without a promise record waits this long before it votes.
-pub const PROMISE_MAX: Duration = Duration::from_millis(2000);
+pub(crate) const PROMISE_MAX: Duration = Duration::from_millis(2000);
 
 /// The shortest promise that may be requested. Its 44 ms lease leaves 34 ms before the release may begin: four
 /// heartbeats of 7.5 ms, plus a round trip.
-pub const PROMISE_MIN: Duration = Duration::from_millis(60);
+pub(crate) const PROMISE_MIN: Duration = Duration::from_millis(60);
 
 /// Time reserved for removing a VIP before the lease expires. A netlink call on a busy machine can take 10 ms.
 const RELEASE_MARGIN: Duration = Duration::from_millis(10);
@@ -165,7 +165,7 @@ impl Span {
     /// Returns the longest safe lease L for the promise P: `L / (1 - drift) + send delay <= P / (1 + drift)`. For this
     /// long after a HOLD was sent, its promises cannot have expired.
     #[must_use]
-    pub fn longest_lease(self) -> Duration {
+    pub(crate) fn longest_lease(self) -> Duration {
         let safe_real_time = (self.promise * 100 / (100 + MAX_CLOCK_DRIFT_PERCENT))
             .saturating_sub(MAX_EMISSION_DELAY);
         safe_real_time * (100 - MAX_CLOCK_DRIFT_PERCENT) / 100

@@ -101,7 +101,7 @@ impl Discovery {
 
     /// Whether both sources query the same real servers, ignoring polling intervals and registry server addresses.
     #[must_use]
-    pub fn has_same_query(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_query(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::File(this), Self::File(other)) => this.path == other.path,
             (Self::Dns(this), Self::Dns(other)) => {

@@ -195,7 +195,7 @@ pub const SETTINGS: [Setting; 32] = [
 ];
 
 #[must_use]
-pub fn setting_named(name: &str) -> Option<&'static Setting> {
+pub(crate) fn setting_named(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.name == name)
 }
 

@@ -96,7 +96,7 @@ impl Sorry {
 
     /// Returns the total weight that must be up for the pool to serve, including hysteresis.
     #[must_use]
-    pub fn required_weight(&self, was_below_quorum: bool) -> u64 {
+    pub(crate) fn required_weight(&self, was_below_quorum: bool) -> u64 {
         let (quorum, hysteresis) = (u64::from(self.quorum), u64::from(self.hysteresis));
         if was_below_quorum {
             quorum + hysteresis

@@ -73,7 +73,7 @@ impl Registry {
 
     /// Whether `self` and `other` are the same registry. Two publications there would delete each other's entries.
     #[must_use]
-    pub fn is_same_as(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_as(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Consul(this), Self::Consul(other)) => {
                 trim_trailing_slashes(&this.url) == trim_trailing_slashes(&other.url)

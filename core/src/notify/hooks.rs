@@ -10,8 +10,7 @@ mod real_server;
 
 use std::collections::BTreeMap;
 
-pub use crate::kernel_target::{Quorum, RealServerAvailability};
-pub use group::{Action, GroupScripts, Observation, ScriptState, Trigger};
+pub use group::{Action, GroupScripts, Observation, Trigger};
 pub use quorum::{NotifiedQuorums, keepalived_service_name};
 pub use real_server::NotifiedRealServers;
 

@@ -122,7 +122,7 @@ impl JoinTokens {
     /// # Errors
     ///
     /// If the token does not allow the join. The state is then unchanged.
-    pub fn redeem(
+    pub(crate) fn redeem(
         &mut self,
         id: &str,
         bearer: Bearer<'_>,
@@ -151,7 +151,7 @@ impl JoinTokens {
     }
 
     /// Removes the key fingerprint of a node that is no longer a member.
-    pub fn remove_key(&mut self, node: NodeId) {
+    pub(crate) fn remove_key(&mut self, node: NodeId) {
         self.keys.remove(&node);
     }
 

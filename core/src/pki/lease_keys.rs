@@ -68,7 +68,7 @@ pub enum NextStep {
 impl LeaseKeys {
     /// Returns the signing key, or `None` if that is still the initial key (see [`Self::current`]).
     #[must_use]
-    pub fn signing_key(&self) -> Option<KeyName> {
+    pub(crate) fn signing_key(&self) -> Option<KeyName> {
         self.next.filter(|next| next.seals).map(|next| next.key).or(self.current)
     }
 

@@ -84,7 +84,7 @@ impl Operator {
 }
 
 /// Maximum number of recorded operator certificates.
-pub const MAX_OPERATORS: usize = 1000;
+pub(crate) const MAX_OPERATORS: usize = 1000;
 
 /// The operator certificates that agents accept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crate::command::AuditRecord;
 
-pub const MAX_AUDIT_RECORDS: usize = 200;
+pub(crate) const MAX_AUDIT_RECORDS: usize = 200;
 
 /// The most recent audit records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

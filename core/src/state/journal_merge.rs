@@ -92,7 +92,7 @@ impl State {
 
     /// Returns the number of the journal's last merged command, or 0 if there is none.
     #[must_use]
-    pub fn last_merged(&self, journal: u64) -> u64 {
+    pub(crate) fn last_merged(&self, journal: u64) -> u64 {
         self.recent_changes
             .merged
             .iter()

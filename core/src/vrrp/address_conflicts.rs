@@ -11,14 +11,14 @@ const MAX_UNANSWERED_PROBES: u8 = 3;
 
 /// Other machines' claims to the addresses of one group.
 #[derive(Clone, Debug, Default)]
-pub struct AddressConflicts {
+pub(crate) struct AddressConflicts {
     /// For each address: the number of claims, and the number of probes since the last claim.
     claim_and_probe_counts: BTreeMap<IpAddr, (u8, u8)>,
 }
 
 impl AddressConflicts {
     /// Records another machine's claim to `address`. Returns whether that machine may hold the whole group.
-    pub fn record_claim(&mut self, address: IpAddr, group_addresses: &[IpAddr]) -> bool {
+    pub(crate) fn record_claim(&mut self, address: IpAddr, group_addresses: &[IpAddr]) -> bool {
         let (claims, probes) = self.claim_and_probe_counts.entry(address).or_default();
         (*claims, *probes) = (claims.saturating_add(1), 0);
         if group_addresses.iter().all(|address| self.claim_and_probe_counts.contains_key(address)) {
@@ -30,19 +30,19 @@ impl AddressConflicts {
 
     /// Returns whether `address` is in conflict and therefore left to another machine.
     #[must_use]
-    pub fn contains(&self, address: IpAddr) -> bool {
+    pub(crate) fn contains(&self, address: IpAddr) -> bool {
         self.claim_and_probe_counts
             .get(&address)
             .is_some_and(|(claims, _)| *claims >= CONFLICT_THRESHOLD)
     }
 
     /// Returns the addresses that another machine has recently claimed, which need probing.
-    pub fn suspects(&self) -> impl Iterator<Item = IpAddr> {
+    pub(crate) fn suspects(&self) -> impl Iterator<Item = IpAddr> {
         self.claim_and_probe_counts.keys().copied()
     }
 
     /// Counts one probe for each recently claimed address. Returns whether a conflict has ended.
-    pub fn record_probe_round(&mut self) -> bool {
+    pub(crate) fn record_probe_round(&mut self) -> bool {
         let mut ended = false;
         self.claim_and_probe_counts.retain(|_, (claims, probes)| {
             *probes += 1;

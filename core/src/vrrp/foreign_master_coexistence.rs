@@ -221,7 +221,7 @@ impl Coexist {
 
     /// Records an advert from a member with a lease, so that the next claim needs no probes. Ignored while a foreign
     /// master advertises, because that master may have the addresses.
-    pub fn record_member_ownership(&mut self, now: Mono) {
+    pub(crate) fn record_member_ownership(&mut self, now: Mono) {
         if self.foreign(now).is_none() {
             self.skip_probes_until = now
                 .after(MEMBER_OWNERSHIP_TTL.max(self.master_down_interval(self.advert_interval)));
@@ -229,7 +229,7 @@ impl Coexist {
     }
 
     /// Delays the first claim by the master-down interval, like a VRRP backup. For a new group that cannot be probed.
-    pub fn listen_first(&mut self, now: Mono) {
+    pub(crate) fn listen_first(&mut self, now: Mono) {
         self.listen_until = now.after(self.master_down_interval(self.advert_interval));
     }
 
@@ -256,7 +256,7 @@ impl Coexist {
     }
 
     /// Expires the record of the member at `source`, which has stopped advertising or is back at the group's priority.
-    pub fn forget_member(&mut self, now: Mono, source: IpAddr) {
+    pub(crate) fn forget_member(&mut self, now: Mono, source: IpAddr) {
         if let Some(record) =
             self.foreign_master.as_mut().filter(|it| it.master.member && it.master.source == source)
         {
@@ -265,7 +265,7 @@ impl Coexist {
     }
 
     /// Makes the next claim probe first, after an advert that may be from either a member or a foreign router.
-    pub fn require_probes(&mut self) {
+    pub(crate) fn require_probes(&mut self) {
         self.skip_probes_until = Mono(0);
     }
 
@@ -279,7 +279,7 @@ impl Coexist {
     /// Returns whether to release the previous configuration's claim with a priority-0 advert and wait for a foreign
     /// backup to take the addresses back. If no backup does, they are claimed again.
     #[must_use]
-    pub fn should_hand_back(&self) -> bool {
+    pub(crate) fn should_hand_back(&self) -> bool {
         self.hand_back_pending
     }
 
@@ -295,7 +295,7 @@ impl Coexist {
     }
 
     /// Marks this node as already holding without a lease, so that its next claim needs no probes.
-    pub fn mark_already_active(&mut self) {
+    pub(crate) fn mark_already_active(&mut self) {
         self.was_active = true;
     }
 
@@ -594,7 +594,7 @@ impl Coexist {
 
     /// Returns whether a foreign master wins by RFC 9568 §6.4.3: higher priority, then higher address.
     #[must_use]
-    pub fn outranked(&self, now: Mono) -> bool {
+    pub(crate) fn outranked(&self, now: Mono) -> bool {
         self.foreign(now).is_some_and(|foreign| {
             priority_and_address(foreign) > (self.advert_priority, self.advert_source)
         })
@@ -615,7 +615,7 @@ impl Coexist {
 impl Foreign {
     /// Describes the master that sent `advert` from `source`.
     #[must_use]
-    pub fn from_advert(advert: &Advert, source: IpAddr) -> Self {
+    pub(crate) fn from_advert(advert: &Advert, source: IpAddr) -> Self {
         Self { priority: advert.priority, source, interval: advert.interval, member: false }
     }
 }

@@ -28,21 +28,22 @@ use std::time::Duration;
 
 use self::holder_evidence::HolderEvidence;
 use self::phase::{Mastership, Phase, TakeoverReason};
-pub use self::stance::{Takeover, TakeoverPolicy};
+pub use self::stance::Takeover;
+pub(crate) use self::stance::TakeoverPolicy;
 use crate::model::NoQuorum;
 use crate::time::Mono;
 
 /// Number of unanswered probes before a claim (RFC 5227 §1.1, `PROBE_NUM`).
-pub const PROBE_COUNT: u8 = 3;
+pub(crate) const PROBE_COUNT: u8 = 3;
 
 /// Interval at which a holder without a lease probes its arbiters.
-pub const ARBITER_EVERY: Duration = Duration::from_millis(500);
+pub(crate) const ARBITER_EVERY: Duration = Duration::from_millis(500);
 /// Time without an arbiter reply (three probes) after which a holder considers itself isolated.
-pub const ARBITER_TIMEOUT: Duration = Duration::from_millis(1600);
+pub(crate) const ARBITER_TIMEOUT: Duration = Duration::from_millis(1600);
 /// Interval in which a holder defends against one conflicting ARP claim; a second makes it release (RFC 5227 §2.4).
-pub const DEFEND_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const DEFEND_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum time from reading received packets to sending, so that a stalled thread reads again before it sends.
-pub const MAX_POLL_AGE: Duration = Duration::from_millis(50);
+pub(crate) const MAX_POLL_AGE: Duration = Duration::from_millis(50);
 /// Minimum time without a quorum before a standby may take over, except in a pair.
 pub const MIN_QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum time without adverts before a group is taken over while there is a leader. Leaves time for a handover.
@@ -103,7 +104,7 @@ pub const fn priority(leased_priority: u8, rank: u8) -> u8 {
 /// Returns the time without a quorum after which a standby may take over. Three or more voters get time to elect a
 /// holder. A pair cannot elect one once either node is silent, so it waits only for the last promise.
 #[must_use]
-pub fn quorum_timeout(voters: usize, promise: Duration) -> Duration {
+pub(crate) fn quorum_timeout(voters: usize, promise: Duration) -> Duration {
     if voters == 2 { promise } else { MIN_QUORUM_TIMEOUT.max(promise * 10) }
 }
 
@@ -294,12 +295,12 @@ impl Fallback {
 
     /// Returns whether the [quorum timeout](FallbackConfig::patience) has elapsed since a quorum was last seen.
     #[must_use]
-    pub fn is_quorum_lost(&self, now: Mono) -> bool {
+    pub(crate) fn is_quorum_lost(&self, now: Mono) -> bool {
         now >= self.quorum_seen_at.after(self.config.patience)
     }
 
     /// Records that all packets received so far were passed to this machine, which allows sending for a short time.
-    pub fn record_poll(&mut self, now: Mono) {
+    pub(crate) fn record_poll(&mut self, now: Mono) {
         self.may_emit_until = now.after(MAX_POLL_AGE);
     }
 
@@ -311,7 +312,8 @@ impl Fallback {
 
     /// Returns when a holder or an address claim was last seen, or when this machine last stopped probing or holding.
     #[must_use]
-    pub fn holder_seen_at(&self) -> Mono {
+    #[cfg(test)]
+    pub(crate) fn holder_seen_at(&self) -> Mono {
         self.holder.seen_at
     }
 
@@ -329,7 +331,7 @@ impl Fallback {
 
     /// Returns whether a test probe of the live holder is awaiting its reply.
     #[must_use]
-    pub fn is_testing(&self, now: Mono) -> bool {
+    pub(crate) fn is_testing(&self, now: Mono) -> bool {
         self.holder.probe_test.is_pending(now)
     }
 

@@ -39,7 +39,7 @@ pub struct ImportSettings {
 const NO_STATEMENT: usize = usize::MAX;
 
 /// Builds a document from `draft`: names all objects and drops the invalid ones.
-pub fn assemble(
+pub(crate) fn assemble(
     draft: Draft,
     settings: &ImportSettings,
     outcomes: &mut Outcomes,

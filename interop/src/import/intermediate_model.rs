@@ -9,7 +9,7 @@ use lvsmesh_core::model::{
 
 /// The parsed input of one import, from which the document is built.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Draft {
+pub(crate) struct Draft {
     /// Fleet settings. The name is not set yet.
     pub fleet: Fleet,
     pub groups: Vec<Group>,
@@ -19,7 +19,7 @@ pub struct Draft {
 
 /// A draft VIP group: addresses that fail over together.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Group {
+pub(crate) struct Group {
     /// The name in the source configuration, from which the VIP group's name is derived.
     pub name: String,
     pub interface: String,
@@ -46,7 +46,7 @@ pub struct Group {
 
 impl Group {
     /// Creates a group with default settings and no addresses.
-    pub fn with_defaults(name: &str, interface: &str, vrid: u8, origin: usize) -> Self {
+    pub(crate) fn with_defaults(name: &str, interface: &str, vrid: u8, origin: usize) -> Self {
         Self {
             name: name.to_owned(),
             interface: interface.to_owned(),
@@ -72,7 +72,7 @@ impl Group {
 
 /// One service on one address, or for one firewall mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub(crate) struct Entry {
     /// The service's address, or `None` for a fwmark service.
     pub address: Option<IpAddr>,
     /// Whether the service is IPv6. A fwmark service has no address to derive that from.

@@ -50,7 +50,7 @@ impl Outcome {
     }
 
     /// Whether the outcome leaves a configured setting out of the document.
-    pub const fn is_loss(self) -> bool {
+    pub(crate) const fn is_loss(self) -> bool {
         match self {
             Self::Taken | Self::Idle | Self::Changed => false,
             Self::Unsupported | Self::Unknown | Self::Wrong => true,
@@ -133,7 +133,7 @@ impl Report {
     }
 
     /// Adds a line that belongs to `block`, which was skipped as a whole.
-    pub fn add_inside(
+    pub(crate) fn add_inside(
         &mut self,
         block: &Place,
         place: Place,
@@ -169,7 +169,7 @@ impl Report {
         self.add_error(&format!("{place}: {}: {cause}", truncate_for_display(words)));
     }
 
-    pub fn prepend_remarks(&mut self, remarks: impl IntoIterator<Item = String>) {
+    pub(crate) fn prepend_remarks(&mut self, remarks: impl IntoIterator<Item = String>) {
         self.remarks.splice(0..0, remarks.into_iter().map(|text| replace_control_chars(&text)));
     }
 
@@ -180,7 +180,7 @@ impl Report {
     }
 
     /// Inserts a first remark that lists the keywords of the statements that were not imported.
-    pub fn prepend_loss_summary(&mut self) {
+    pub(crate) fn prepend_loss_summary(&mut self) {
         self.prepend_summary("not imported", Line::is_lost);
     }
 
@@ -213,7 +213,7 @@ impl Report {
 
     /// Sorts the lines by the order of `files` and by line number. Removes duplicates, which occur when a multi-line
     /// definition is used several times.
-    pub fn sort_lines(&mut self, files: &[Arc<str>]) {
+    pub(crate) fn sort_lines(&mut self, files: &[Arc<str>]) {
         let ranks: BTreeMap<&Arc<str>, usize> = files.iter().zip(0..).collect();
         let rank = |file: &Arc<str>| ranks.get(file);
         self.lines.sort_by(|left, right| {

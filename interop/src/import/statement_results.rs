@@ -6,7 +6,7 @@ use super::report::Outcome;
 
 /// The results of an import, by statement ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Outcomes {
+pub(crate) struct Outcomes {
     /// The outcome and note of each statement.
     recorded: BTreeMap<usize, (Outcome, String)>,
     /// The first statement ID of each behaviour-change note.
@@ -25,7 +25,7 @@ pub struct Outcomes {
 
 impl Outcomes {
     /// Records the outcome of statement `id`. The most severe outcome wins, and the first one on a tie.
-    pub fn set(&mut self, id: usize, outcome: Outcome, note: impl Into<String>) {
+    pub(crate) fn set(&mut self, id: usize, outcome: Outcome, note: impl Into<String>) {
         match self.recorded.get(&id) {
             Some((existing, _)) if *existing >= outcome => {}
             Some(_) | None => {
@@ -34,31 +34,31 @@ impl Outcomes {
         }
     }
 
-    pub fn mark_invalid(&mut self, id: usize, note: impl Into<String>) {
+    pub(crate) fn mark_invalid(&mut self, id: usize, note: impl Into<String>) {
         self.set(id, Outcome::Wrong, note);
     }
 
-    pub fn mark_changed(&mut self, id: usize, note: impl Into<String>) {
+    pub(crate) fn mark_changed(&mut self, id: usize, note: impl Into<String>) {
         self.set(id, Outcome::Changed, note);
     }
 
     /// Records that lvsmesh differs from statement `id` in a way that may affect holder election, health checks or
     /// scripts.
-    pub fn mark_behaviour_change(&mut self, id: usize, note: impl Into<String>) {
+    pub(crate) fn mark_behaviour_change(&mut self, id: usize, note: impl Into<String>) {
         let note = note.into();
         self.behaviour_changes.entry(note.clone()).or_insert(id);
         self.mark_changed(id, note);
     }
 
     /// Returns each distinct behaviour change with the ID of its first statement, sorted by ID.
-    pub fn behaviour_changes(&self) -> Vec<(usize, &str)> {
+    pub(crate) fn behaviour_changes(&self) -> Vec<(usize, &str)> {
         let mut changes: Vec<(usize, &str)> =
             self.behaviour_changes.iter().map(|(note, id)| (*id, note.as_str())).collect();
         changes.sort_unstable();
         changes
     }
 
-    pub fn mark_unsupported(&mut self, id: usize, note: impl Into<String>) {
+    pub(crate) fn mark_unsupported(&mut self, id: usize, note: impl Into<String>) {
         self.set(id, Outcome::Unsupported, note);
     }
 
@@ -79,7 +79,7 @@ impl Outcomes {
         ids.contains(&id)
     }
 
-    pub fn get(&self, id: usize) -> Option<(Outcome, &str)> {
+    pub(crate) fn get(&self, id: usize) -> Option<(Outcome, &str)> {
         self.recorded.get(&id).map(|(outcome, note)| (*outcome, note.as_str()))
     }
 

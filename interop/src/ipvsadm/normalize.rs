@@ -2,7 +2,7 @@
 
 /// The result of normalizing one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Rule {
+pub(crate) enum Rule {
     /// The line in the format of `ipvsadm -Sn`. It has not been validated.
     Command(String),
     /// A command that clears the table (`-C`).
@@ -27,7 +27,7 @@ const WELL_KNOWN_PORTS: [(&str, u16); 42] = [
 ];
 
 /// Normalizes a line: strips the program name, splits combined flags, and resolves well-known port names.
-pub fn rule(line: &str) -> Rule {
+pub(crate) fn rule(line: &str) -> Rule {
     let mut input = line.split_ascii_whitespace().peekable();
     input.next_if(|word| word.rsplit('/').next() == Some("ipvsadm"));
     let mut words: Vec<String> = Vec::new();

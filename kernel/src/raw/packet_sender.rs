@@ -15,7 +15,7 @@ const IPPROTO_RAW: i32 = 255;
 
 /// Non-blocking sockets that send complete IPv4 and IPv6 packets.
 #[derive(Debug)]
-pub struct PacketSender {
+pub(crate) struct PacketSender {
     ipv4_socket: Socket,
     /// `None` on a kernel without IPv6.
     ipv6_socket: Option<Socket>,
@@ -28,7 +28,7 @@ impl PacketSender {
     /// # Errors
     ///
     /// `EPERM` without CAP_NET_RAW, or a resource error such as `EMFILE`.
-    pub fn open() -> io::Result<Self> {
+    pub(crate) fn open() -> io::Result<Self> {
         let open_raw = |domain| {
             Socket::new(
                 domain,
@@ -51,7 +51,7 @@ impl PacketSender {
     ///
     /// `EPERM` if the local firewall rejects the packet, `EHOSTUNREACH` or `ENETUNREACH` without a route, `ENOBUFS` if
     /// the transmit queue is full.
-    pub fn send(&self, host: IpAddr, packet: &[u8]) -> io::Result<()> {
+    pub(crate) fn send(&self, host: IpAddr, packet: &[u8]) -> io::Result<()> {
         let socket = match host {
             IpAddr::V4(_) => &self.ipv4_socket,
             IpAddr::V6(_) => {
@@ -66,7 +66,7 @@ impl PacketSender {
     /// # Errors
     ///
     /// `ENETDOWN` if the interface is down, `ENXIO` if it is gone, `ENOBUFS` when the card's queue is full.
-    pub fn send_frame(&self, neighbour: &Neighbour, packet: &[u8]) -> io::Result<()> {
+    pub(crate) fn send_frame(&self, neighbour: &Neighbour, packet: &[u8]) -> io::Result<()> {
         let Neighbour { ifindex, mac } = neighbour;
         let address = link_address_with_mac(*ifindex, ETH_P_IPV6, Some(*mac))?;
         self.packet_socket.send_to(packet, &address).map(drop)

@@ -16,7 +16,7 @@ use crate::datagram_error_queue::receive;
 
 /// Receives packets from given source addresses to one local address, on all interfaces.
 #[derive(Debug)]
-pub struct ProbeReplySocket {
+pub(crate) struct ProbeReplySocket {
     /// A packet socket, wrapped in `UdpSocket` for async I/O.
     socket: UdpSocket,
     local_address: IpAddr,
@@ -28,7 +28,7 @@ impl ProbeReplySocket {
     /// # Errors
     ///
     /// `EPERM` without CAP_NET_RAW, or a resource error such as `EMFILE`.
-    pub fn open(local_address: IpAddr, sources: &[IpAddr]) -> io::Result<Self> {
+    pub(crate) fn open(local_address: IpAddr, sources: &[IpAddr]) -> io::Result<Self> {
         let protocol = if local_address.is_ipv4() { ETH_P_IP } else { ETH_P_IPV6 };
         // Use protocol 0 until `bind`, so that no unfiltered packets are queued. `SOCK_DGRAM` strips the link header.
         let socket = Socket::new(Domain::PACKET, Type::DGRAM.nonblocking().cloexec(), None)?;
@@ -42,7 +42,7 @@ impl ProbeReplySocket {
     /// # Errors
     ///
     /// `ENOMEM` where `net.core.optmem_max` is smaller than the filter.
-    pub fn set_sources(&self, sources: &[IpAddr]) -> io::Result<()> {
+    pub(crate) fn set_sources(&self, sources: &[IpAddr]) -> io::Result<()> {
         SockRef::from(&self.socket).attach_filter(&build_filter(self.local_address, sources))
     }
 
@@ -52,7 +52,7 @@ impl ProbeReplySocket {
     /// # Errors
     ///
     /// A socket error from the kernel. The socket remains usable.
-    pub async fn receive(&self, buffer: &mut [u8]) -> io::Result<usize> {
+    pub(crate) async fn receive(&self, buffer: &mut [u8]) -> io::Result<usize> {
         receive(&self.socket, buffer).await
     }
 }

@@ -244,7 +244,8 @@ fn assert_fleet_starts_without_loss(name: &str) {
     let directors = [&agents[0], &agents[1]].map(ctl_on);
     let file = lab.directory(CLIENT.0).join("snapshot");
     let _saved = directors[0].run(&["snapshot", "save", &file.to_string_lossy()]).expect_success();
-    let state = backup::decode(&std::fs::read(file).unwrap()).unwrap().state;
+    let state =
+        backup::decode(&std::fs::read(file).expect("it was saved")).expect("it is whole").state;
     let operators = Vec::from_iter(state.operators().all().map(|it| it.name.as_str()));
     assert_eq!(operators, [&parse(&read_recorded(name, "operators.json"))[0]["name"]]);
     assert_replicas_agree(&directors);

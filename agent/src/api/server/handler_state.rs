@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Handles to the agent's subsystems. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Handles {
+pub(crate) struct Handles {
     pub(crate) fleet: FleetHandle,
     pub(crate) reconcile_report: watch::Receiver<NodeReport>,
     pub(crate) pki: Pki,

@@ -48,7 +48,7 @@ const SOURCE_ADDRESS_HEADER: &str = "lvsmesh-from";
 
 /// Runs calls on the Raft leader, either locally or by forwarding them.
 #[derive(Clone, Debug)]
-pub struct Leader {
+pub(crate) struct Leader {
     raft: RaftHandle,
     channels: Channels,
     timeouts: Timeouts,
@@ -57,7 +57,7 @@ pub struct Leader {
 
 /// Metadata of a call that the leader needs in addition to the request message.
 #[derive(Clone, Debug)]
-pub struct CallContext {
+pub(crate) struct CallContext {
     /// Identity of the original caller.
     pub author: String,
     pub role: OperatorRole,
@@ -79,7 +79,11 @@ impl CallContext {
     /// Builds the context of an incoming request. `claimed_author` is the identity that the client reports for itself,
     /// and is used only in a fleet without certificates.
     #[must_use]
-    pub fn from_call<T>(request: &Request<T>, claimed_author: &str, repeatable: bool) -> Self {
+    pub(crate) fn from_call<T>(
+        request: &Request<T>,
+        claimed_author: &str,
+        repeatable: bool,
+    ) -> Self {
         let (caller, metadata) = (request.extensions().get::<Caller>(), request.metadata());
         let grant = request.extensions().get::<Grant>().cloned();
         let grant = grant.unwrap_or(Grant { role: OperatorRole::Viewer, only: None });
@@ -131,7 +135,7 @@ impl CallContext {
 
     /// Returns the context for a write that this node makes on its own behalf.
     #[must_use]
-    pub fn for_node(node: &str) -> Self {
+    pub(crate) fn for_node(node: &str) -> Self {
         Self {
             author: format!("node/{node}"),
             role: OperatorRole::Viewer,
@@ -146,7 +150,7 @@ impl CallContext {
 
     /// Wraps `message` in a request for the leader, with the author, the trace context and the remaining timeout.
     #[must_use]
-    pub fn request<T>(&self, message: T) -> Request<T> {
+    pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(self.deadline.saturating_duration_since(Instant::now()));
         let metadata = request.metadata_mut();
@@ -218,7 +222,7 @@ fn parse_grpc_timeout(text: &str) -> Option<Duration> {
 
 impl Leader {
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         raft: RaftHandle,
         channels: Channels,
         timeouts: Timeouts,
@@ -237,7 +241,7 @@ impl Leader {
     /// - [`CallError::NotLeader`] if the call was forwarded to this node, which is not the leader.
     /// - [`CallError::Unconfirmed`] if the leader may have started the call, and no retry has settled that.
     /// - Otherwise the error of `local` or `remote`.
-    pub async fn call<T, L, R>(
+    pub(crate) async fn call<T, L, R>(
         &self,
         context: &CallContext,
         local: impl Fn() -> L,
@@ -316,7 +320,7 @@ impl Leader {
     /// # Errors
     ///
     /// If this node is not the leader, loses leadership before the commit, or the state machine rejects the command.
-    pub async fn propose(&self, command: Command) -> Result<Outcome, CallError> {
+    pub(crate) async fn propose(&self, command: Command) -> Result<Outcome, CallError> {
         match self.raft.propose(command).await {
             Ok(Outcome::Rejected(rejection)) => Err(CallError::Rejected(rejection)),
             Ok(outcome) => Ok(outcome),
@@ -330,7 +334,7 @@ impl Leader {
     /// # Errors
     ///
     /// See [`Self::propose`].
-    pub async fn confirm(&self) -> Result<(), CallError> {
+    pub(crate) async fn confirm(&self) -> Result<(), CallError> {
         self.propose(Command::Health(Vec::new())).await.map(drop)
     }
 

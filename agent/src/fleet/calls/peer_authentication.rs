@@ -13,7 +13,7 @@ use crate::fleet::membership::removal_detection::{self, NonMember};
 
 /// Result of checking whether a caller that claims to be a node is a fleet member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Judgement {
+pub(crate) enum Judgement {
     /// The caller is a member, according to this node's state.
     Member,
     /// The caller is not a member.

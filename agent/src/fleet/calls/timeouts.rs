@@ -6,7 +6,7 @@ use lvsmesh_core::lease::Timing;
 
 /// Timeouts derived from the lease timing, which reflects the latency of the machines and the network.
 #[derive(Clone, Copy, Debug)]
-pub struct Timeouts {
+pub(crate) struct Timeouts {
     /// Maximum time to wait for a leader: enough for several elections, but short enough that a user waits for the "no
     /// quorum" error.
     pub leader: Duration,

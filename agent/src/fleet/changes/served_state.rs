@@ -41,7 +41,7 @@ pub(crate) type Servers = BTreeSet<(String, SocketAddr)>;
 
 /// The replicated state with the local journal of uncommitted changes applied. Clones share the state.
 #[derive(Clone, Debug)]
-pub struct ServedState {
+pub(crate) struct ServedState {
     raft: RaftHandle,
     tenure: watch::Receiver<Tenure>,
     local_changes: Arc<Mutex<LocalChanges>>,
@@ -71,7 +71,7 @@ struct LocalChanges {
 impl ServedState {
     /// Creates a served state with an empty journal.
     #[must_use]
-    pub fn new(raft: RaftHandle, tenure: watch::Receiver<Tenure>) -> Self {
+    pub(crate) fn new(raft: RaftHandle, tenure: watch::Receiver<Tenure>) -> Self {
         let base_state = raft.state.borrow().clone();
         let served_state_tx = watch::Sender::new(base_state.clone());
         let local = LocalChanges {
@@ -95,12 +95,12 @@ impl ServedState {
 
     /// Subscribes to changes of the served state.
     #[must_use]
-    pub fn subscribe(&self) -> watch::Receiver<Applied> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Applied> {
         self.served_state_tx.subscribe()
     }
 
     #[must_use]
-    pub fn state(&self) -> Arc<State> {
+    pub(crate) fn state(&self) -> Arc<State> {
         self.refresh();
         Arc::clone(&self.served_state_tx.borrow().state)
     }

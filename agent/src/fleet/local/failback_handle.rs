@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 /// Reports manual failovers to the failback controller, and exposes the controller's status.
 #[derive(Clone, Debug, Default)]
-pub struct FailbackHandle {
+pub(crate) struct FailbackHandle {
     /// When an operator last moved each failover set to this node.
     manual_moves: watch::Sender<BTreeMap<SetName, Mono>>,
     statuses: watch::Sender<BTreeMap<SetName, FailbackStatus>>,
@@ -27,7 +27,7 @@ impl FailbackHandle {
     /// Returns the condition that the default set's next failback is waiting for. Always `None` on a node that is not
     /// the holder.
     #[must_use]
-    pub fn status(&self) -> Option<FailbackStatus> {
+    pub(crate) fn status(&self) -> Option<FailbackStatus> {
         self.status_in(&SetName::DEFAULT)
     }
 

@@ -25,7 +25,7 @@ use crate::reconcile::NodeReport;
 
 /// Health checks that have no result yet, on the node that runs them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CheckProgress {
+pub(crate) struct CheckProgress {
     /// The revision whose health checks are running, or `None` if this node runs none.
     pub revision: Option<u64>,
     /// By pool: the number of real servers with a health check that has no result yet.

@@ -20,7 +20,7 @@ const MAX_INCARNATIONS: usize = 4;
 
 /// Whether a caller is the real node or a clone of it, found by querying the node's registered address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Claimant {
+pub(crate) enum Claimant {
     /// The caller is the agent at the registered address.
     Original,
     /// Another agent responds at the registered address, so the caller is a clone.
@@ -38,12 +38,17 @@ struct CachedResult {
 
 /// Cache of clone check results by node and incarnation. All copies of this value share one cache.
 #[derive(Clone, Debug, Default)]
-pub struct CloneDetector(Arc<Mutex<BTreeMap<NodeId, Vec<CachedResult>>>>);
+pub(crate) struct CloneDetector(Arc<Mutex<BTreeMap<NodeId, Vec<CachedResult>>>>);
 
 impl CloneDetector {
     /// Returns the cached classification of a caller, or `None` if the node's address must be queried.
     #[must_use]
-    pub fn claimant(&self, node: NodeId, incarnation: u64, now: Instant) -> Option<Claimant> {
+    pub(crate) fn claimant(
+        &self,
+        node: NodeId,
+        incarnation: u64,
+        now: Instant,
+    ) -> Option<Claimant> {
         let nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let cached = nodes.get(&node)?.iter().find(|cached| cached.incarnation == incarnation)?;
         let is_valid = cached.claimant == Claimant::Original
@@ -52,7 +57,7 @@ impl CloneDetector {
     }
 
     /// Caches a caller's classification. A new original evicts the previous original, which is then checked again.
-    pub fn record(&self, node: NodeId, incarnation: u64, claimant: Claimant, now: Instant) {
+    pub(crate) fn record(&self, node: NodeId, incarnation: u64, claimant: Claimant, now: Instant) {
         let mut nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let results = nodes.entry(node).or_default();
         results.retain(|cached| {
@@ -69,7 +74,7 @@ impl CloneDetector {
 
     /// Returns the nodes whose clones have called recently, each with the address of the original.
     #[must_use]
-    pub fn cloned_nodes(&self, now: Instant) -> BTreeMap<NodeId, SocketAddr> {
+    pub(crate) fn cloned_nodes(&self, now: Instant) -> BTreeMap<NodeId, SocketAddr> {
         let nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let copies = nodes
             .iter()

@@ -149,7 +149,7 @@ impl MembershipState {
 
     /// Returns why this machine is not a member, or `None` while it is assumed to be one.
     #[must_use]
-    pub fn non_member(&self) -> Option<NonMember> {
+    pub(crate) fn non_member(&self) -> Option<NonMember> {
         self.non_member.borrow().clone()
     }
 
@@ -159,7 +159,7 @@ impl MembershipState {
     }
 
     /// Records that this machine is not a member, and stops its participation in Raft. Only the first reason is kept.
-    pub fn mark_non_member(&self, non_member: &NonMember) {
+    pub(crate) fn mark_non_member(&self, non_member: &NonMember) {
         let is_first = self.non_member.send_if_modified(|current| {
             let is_first = current.is_none();
             current.get_or_insert_with(|| non_member.clone());
@@ -209,7 +209,7 @@ pub(crate) async fn store_removal(
 
 /// Dependencies of the task that checks whether this node is still a member.
 #[derive(Clone, Debug)]
-pub struct MembershipCheck {
+pub(crate) struct MembershipCheck {
     pub identity: Arc<Identity>,
     /// Identifies this run of the agent.
     pub incarnation: u64,
@@ -223,7 +223,7 @@ pub struct MembershipCheck {
 
 /// Checks this node's membership while no leader messages arrive, until `shutdown` is cancelled or the node is found
 /// not to be a member.
-pub async fn run(check: MembershipCheck, shutdown: CancellationToken) {
+pub(crate) async fn run(check: MembershipCheck, shutdown: CancellationToken) {
     let mut previous_count = None;
     let (started_at, mut has_had_leader) = (Instant::now(), false);
     let mut interval = tokio::time::interval(CHECK_INTERVAL);
@@ -267,7 +267,7 @@ fn is_leader_with_quorum(check: &MembershipCheck) -> bool {
 /// Whether node `id` was removed from both the member list and the Raft configuration. Until then its vote may be
 /// needed, if only to commit its own removal.
 #[must_use]
-pub fn is_gone(state: &State, status: &RaftStatus, id: NodeId) -> bool {
+pub(crate) fn is_gone(state: &State, status: &RaftStatus, id: NodeId) -> bool {
     let in_raft_config = status.voters.contains(&id) || status.learners.contains(&id);
     id < state.next_id() && state.member(id).is_none() && !in_raft_config
 }
@@ -343,7 +343,7 @@ async fn query_membership_from_peer(check: &MembershipCheck, member: &Member) ->
 /// Checks, before this node participates in the fleet, whether another machine runs as this node at its registered
 /// address. In a single-node fleet no other node could detect the clone. Skipped if this machine has the registered
 /// address.
-pub async fn precheck(
+pub(crate) async fn precheck(
     channels: &Channels,
     identity: &Identity,
     incarnation: u64,

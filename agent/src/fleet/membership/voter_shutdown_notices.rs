@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 /// A voter's request to be demoted because its agent is stopping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Resignation {
+pub(crate) struct Resignation {
     /// Incarnation of the stopping agent. The next incarnation gets the vote back.
     pub incarnation: u64,
     /// Whether the node has lost its vote, and no pending change would restore it.
@@ -15,4 +15,4 @@ pub struct Resignation {
 }
 
 /// Demotion requests by node. [`crate::controllers::membership`] processes them.
-pub type Resignations = watch::Sender<BTreeMap<NodeId, Resignation>>;
+pub(crate) type Resignations = watch::Sender<BTreeMap<NodeId, Resignation>>;

@@ -118,7 +118,7 @@ pub(crate) fn uncommitted_discovery(response: &SelfResponse) -> impl Iterator<It
 
 impl FleetHandle {
     /// Queries the status of every member concurrently.
-    pub async fn query_members(&self) -> NodeResponses {
+    pub(crate) async fn query_members(&self) -> NodeResponses {
         let members = self.raft.state.borrow().state.members().cloned().collect::<Vec<_>>();
         self.query_nodes(members).await
     }
@@ -182,7 +182,7 @@ impl FleetHandle {
     /// # Errors
     ///
     /// If the call fails or times out.
-    pub async fn query_status(&self, member: &Member) -> Result<SelfResponse, NodeError> {
+    pub(crate) async fn query_status(&self, member: &Member) -> Result<SelfResponse, NodeError> {
         if member.id == self.identity.id {
             return Ok(self.local.status());
         }

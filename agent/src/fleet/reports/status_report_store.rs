@@ -8,7 +8,7 @@ use lvsmesh_proto::internal::v1::SelfResponse;
 
 /// The latest report of each node with an open subscription. Empty unless this node leads.
 #[derive(Clone, Debug, Default)]
-pub struct StatusReports(Arc<Mutex<BTreeMap<NodeId, SelfResponse>>>);
+pub(crate) struct StatusReports(Arc<Mutex<BTreeMap<NodeId, SelfResponse>>>);
 
 impl StatusReports {
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, SelfResponse>> {

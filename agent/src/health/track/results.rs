@@ -11,7 +11,7 @@ use crate::config::Track;
 
 /// The current result of one tracked item.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reading {
+pub(crate) enum Reading {
     /// The item has neither passed nor failed often enough since the agent started.
     Pending,
     /// The value added to the priority, and a reason if the item fails or is a file with a negative value.

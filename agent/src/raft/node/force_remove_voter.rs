@@ -24,7 +24,7 @@ impl<S: LogStore> Node<S> {
     /// # Errors
     ///
     /// As [`Node::flush`].
-    pub fn exclude(&mut self, peer: NodeId) -> Result<Option<Vec<NodeEffect>>, StoreError> {
+    pub(crate) fn exclude(&mut self, peer: NodeId) -> Result<Option<Vec<NodeEffect>>, StoreError> {
         let log = &self.raw.raft.raft_log;
         let unapplied = log.entries(log.applied() + 1, None, GetEntriesContext::empty(false));
         let is_pair = peer != self.id && self.status.voters == BTreeSet::from([self.id, peer]);
@@ -45,7 +45,7 @@ impl<S: LogStore> Node<S> {
     /// # Errors
     ///
     /// As [`Node::flush`].
-    pub fn force_sole_voter(
+    pub(crate) fn force_sole_voter(
         &mut self,
         peer: NodeId,
     ) -> Result<Option<Vec<NodeEffect>>, StoreError> {

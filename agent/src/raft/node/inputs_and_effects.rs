@@ -8,7 +8,7 @@ use raft::eraftpb::Message;
 use crate::raft::status::RaftStatus;
 
 /// Duration of one [`NodeInput::Tick`] in milliseconds.
-pub const TICK_MS: u64 = 10;
+pub(crate) const TICK_MS: u64 = 10;
 
 /// An event or command for a Raft node.
 #[derive(Clone, Debug, PartialEq)]

@@ -11,7 +11,7 @@ use super::Batch;
 
 /// A log's metadata: everything except entry and snapshot data. Updated on each write and validated on open.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct LogMetadata {
+pub(crate) struct LogMetadata {
     /// The node that owns the log.
     pub id: Option<NodeId>,
     /// Term, vote and commit index.
@@ -34,13 +34,13 @@ pub struct LogMetadata {
 impl LogMetadata {
     /// Returns the index of the first readable entry, if the log has any.
     #[must_use]
-    pub fn first_index(&self) -> u64 {
+    pub(crate) fn first_index(&self) -> u64 {
         self.truncated.0 + 1
     }
 
     /// Returns the index of the last entry, or of the snapshot if no entry follows it.
     #[must_use]
-    pub fn last_index(&self) -> u64 {
+    pub(crate) fn last_index(&self) -> u64 {
         self.truncated.0 + self.terms.len() as u64
     }
 
@@ -49,7 +49,7 @@ impl LogMetadata {
     /// # Errors
     ///
     /// `Compacted` below the log, `Unavailable` above it.
-    pub fn term(&self, index: u64) -> raft::Result<u64> {
+    pub(crate) fn term(&self, index: u64) -> raft::Result<u64> {
         if index == self.truncated.0 {
             return Ok(self.truncated.1);
         }
@@ -71,7 +71,7 @@ impl LogMetadata {
     /// # Panics
     ///
     /// If the range ends beyond the log, which the contract of [`raft::Storage::entries`] forbids.
-    pub fn check_range(&self, low: u64, high: u64) -> raft::Result<()> {
+    pub(crate) fn check_range(&self, low: u64, high: u64) -> raft::Result<()> {
         if low < self.first_index() {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
@@ -84,13 +84,13 @@ impl LogMetadata {
     }
 
     #[must_use]
-    pub fn raft_state(&self) -> RaftState {
+    pub(crate) fn raft_state(&self) -> RaftState {
         RaftState::new(self.hard_state.clone(), self.conf_state.clone())
     }
 
     /// Returns whether the stored snapshot can be sent to node `to`, which needs index `request_index` or later.
     #[must_use]
-    pub fn snapshot_serves(&self, request_index: u64, to: u64) -> bool {
+    pub(crate) fn snapshot_serves(&self, request_index: u64, to: u64) -> bool {
         self.snapshot_index >= request_index.max(1) && self.snapshot_nodes.contains(&to)
     }
 
@@ -99,7 +99,7 @@ impl LogMetadata {
     /// # Panics
     ///
     /// If the batch is inconsistent with the log.
-    pub fn record(&mut self, batch: &Batch) {
+    pub(crate) fn record(&mut self, batch: &Batch) {
         if let Some(snapshot) = &batch.snapshot {
             self.replace(snapshot);
         }
@@ -123,7 +123,7 @@ impl LogMetadata {
 
     /// Returns a cheap copy without `terms` and `snapshot_nodes`.
     #[must_use]
-    pub fn clone_without_lists(&self) -> Self {
+    pub(crate) fn clone_without_lists(&self) -> Self {
         Self {
             id: self.id,
             hard_state: self.hard_state.clone(),
@@ -138,7 +138,7 @@ impl LogMetadata {
     }
 
     /// Resets the log to `snapshot`.
-    pub fn replace(&mut self, snapshot: &Snapshot) {
+    pub(crate) fn replace(&mut self, snapshot: &Snapshot) {
         let meta = snapshot.get_metadata();
         self.truncated = (meta.index, meta.term);
         self.terms.clear();
@@ -154,7 +154,7 @@ impl LogMetadata {
     /// # Panics
     ///
     /// If the snapshot is beyond the applied index.
-    pub fn compact(&mut self, snapshot: &Snapshot, keep: u64) -> u64 {
+    pub(crate) fn compact(&mut self, snapshot: &Snapshot, keep: u64) -> u64 {
         let index = snapshot.get_metadata().index;
         assert!(
             index <= self.applied,
@@ -174,7 +174,7 @@ impl LogMetadata {
     }
 
     /// Records the index and nodes of the stored snapshot.
-    pub fn note_snapshot(&mut self, snapshot: &Snapshot) {
+    pub(crate) fn note_snapshot(&mut self, snapshot: &Snapshot) {
         let meta = snapshot.get_metadata();
         let conf = meta.get_conf_state();
         self.snapshot_index = meta.index;
@@ -192,7 +192,7 @@ impl LogMetadata {
     /// # Errors
     ///
     /// A one-line description of the inconsistency.
-    pub fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         let last = self.last_index();
         if self.hard_state.commit > last {
             return Err(format!(
@@ -227,7 +227,7 @@ impl LogMetadata {
     /// # Errors
     ///
     /// A one-line description of the inconsistency.
-    pub fn check_terms(&self) -> Result<(), String> {
+    pub(crate) fn check_terms(&self) -> Result<(), String> {
         let mut previous_term = self.truncated.1;
         for (term, index) in self.terms.iter().zip(self.first_index()..) {
             if *term < previous_term {

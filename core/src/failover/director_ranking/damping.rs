@@ -9,7 +9,7 @@ use crate::model::NodeId;
 use crate::time::Mono;
 
 /// Time for which another director must stay better before a move. A shared fault reaches all directors within it.
-pub const CONFIRM_DELAY: Duration = Duration::from_millis(700);
+pub(crate) const CONFIRM_DELAY: Duration = Duration::from_millis(700);
 
 /// Time after taking the VIPs before real server reachability can move them, so that the first health checks finish.
 const HEALTH_CHECK_WARMUP: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ struct MoveAttempt {
 
 /// One director's flap damping state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damping {
+pub(crate) struct Damping {
     /// Interval between runs of a tracked item.
     pub(crate) track_interval: Duration,
     /// This director's promise, which is the longest cut that its profile tolerates.
@@ -61,7 +61,7 @@ pub struct Damping {
 impl Damping {
     /// Creates the state for a director whose tracked items run every `track_interval`.
     #[must_use]
-    pub const fn new(track_interval: Duration) -> Self {
+    pub(crate) const fn new(track_interval: Duration) -> Self {
         Self {
             track_interval,
             promise: Duration::ZERO,
@@ -88,7 +88,7 @@ impl Damping {
     }
 
     /// Resets the timers when this node does not hold under a lease.
-    pub const fn released(&mut self) {
+    pub(crate) const fn released(&mut self) {
         (self.holding_since, self.better_director) = (None, None);
     }
 

@@ -53,7 +53,7 @@ impl Networks {
         Self { offered, forbidden }
     }
 
-    pub fn offered_addresses(&self) -> impl Iterator<Item = IpAddr> {
+    pub(crate) fn offered_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.offered.iter().map(IpNet::addr)
     }
 

@@ -89,7 +89,7 @@ impl Tunnel {
     pub const PREFIX: &str = "lvs-";
 
     #[must_use]
-    pub const fn is_gre(&self) -> bool {
+    pub(crate) const fn is_gre(&self) -> bool {
         matches!(self.kind, TunnelKind::Gre | TunnelKind::Ip6gre)
     }
 

@@ -3,6 +3,7 @@
 use super::*;
 use crate::command::AuditRecord;
 use crate::health::Unhealthy;
+use crate::kernel_target::weight_explanation::ExplanationStep;
 
 /// Asserts that the weight explanations match the planned IPVS table of `lvs-1`.
 #[track_caller]

@@ -29,7 +29,7 @@ fn assert_clients_work_alike(options: &Options) {
     let snapshot = fleet.ctl.directory.join("saved").display().to_string();
     for (writer, other) in [(&previous, &current), (&current, &previous)] {
         let run = |line: &str| writer.run(&Vec::from_iter(line.split(' '))).expect_success();
-        let yaml = document("", ", slow_start: 30s, suspect: false").to_yaml();
+        let yaml = document(", ipvs: { notrack: true }", ", slow_start: 30s").to_yaml();
         let _applied =
             writer.apply(&yaml, &["--wait", "ready", "--refuse-outage"]).expect_success();
         let saved = run_json(writer, &["get"]);

@@ -134,7 +134,7 @@ fn upgrade_with_the_leader_last(upgrade: &mut Upgrade, cluster_version: u32) {
     operate(upgrade);
     assert_eq!(upgrade.cluster_version_at(LVS_2.0), cluster_version);
     let state = replica(&upgrade.ctl(LVS_1.0));
-    let id = state.member_by_name(RS_1.0).unwrap().id;
+    let id = state.member_by_name(RS_1.0).expect("it has joined").id;
     assert!(state.readiness(id).is_some_and(|it| !it.is_adopted()), "its report is refused");
     assert_all_replicas_agree(upgrade);
 
