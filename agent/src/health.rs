@@ -1,8 +1,8 @@
 //! Runs the health checks of real servers on the leader, or on the holder if there is no leader.
 //!
 //! Proposes [`Command::Health`] for real servers that went up or down, [`Command::Suspect`] for suspect ones, and
-//! [`Command::DynamicWeights`] for dynamic weights. [`lvsmesh_core::health::probes`] schedules the probes and evaluates their
-//! results. `health/probe.rs` implements each kind of probe.
+//! [`Command::DynamicWeights`] for dynamic weights. [`lvsmesh_core::health::probes`] schedules the probes and evaluates
+//! their results. `health/probe.rs` implements each kind of probe.
 
 mod checks;
 mod command;

@@ -227,9 +227,9 @@ pub struct Readiness {
     pub digest: u64,
     /// `None` if the settings are applied and verified; otherwise a one-line reason.
     pub fault: Option<String>,
-    /// The fault, if any, of each VIP, tunnel, port, rule and route, by [key](crate::kernel_diff::RealServerConfig::items).
-    /// This replaces `fault`, so that a fault affects only the services that use the item. If
-    /// `None`, `fault` applies to all items.
+    /// The fault, if any, of each VIP, tunnel, port, rule and route, by
+    /// [key](crate::kernel_diff::RealServerConfig::items). This replaces `fault`, so that a fault affects only the
+    /// services that use the item. If `None`, `fault` applies to all items.
     pub items: Option<BTreeMap<u64, Option<String>>>,
 }
 

@@ -81,9 +81,7 @@ pub enum Kind {
     /// A node's certificate expires soon and has not been renewed.
     CertificateEnds,
     /// A change is awaiting confirmation and will be rolled back without it.
-    ///
-    /// This trial is that of a change, not that of a VIP group (`vips[].trial`).
-    OnTrial,
+    Pending,
     /// An operator confirmed a change.
     Confirmed,
     /// A pending change was rolled back: by an operator, or because it was not confirmed or harmed the fleet's health.
@@ -139,8 +137,6 @@ pub enum Kind {
     /// A director's drain has ended.
     DirectorUndrained,
     /// Another machine, or none, serves a VIP group on trial.
-    ///
-    /// This trial is `vips[].trial`, not that of a change that awaits confirmation ([`Self::OnTrial`]).
     TrialVipMoved,
 }
 
@@ -159,7 +155,7 @@ impl Kind {
         Self::NodeBack,
         Self::NoQuorum,
         Self::CertificateEnds,
-        Self::OnTrial,
+        Self::Pending,
         Self::Confirmed,
         Self::TakenBack,
         Self::DirectorsDisagree,
@@ -207,7 +203,7 @@ impl Kind {
             Self::NodeBack => "node-back",
             Self::NoQuorum => "no-quorum",
             Self::CertificateEnds => "certificate-ends",
-            Self::OnTrial => "on-trial",
+            Self::Pending => "on-trial",
             Self::Confirmed => "confirmed",
             Self::TakenBack => "taken-back",
             Self::DirectorsDisagree => "directors-disagree",
@@ -337,7 +333,7 @@ impl Event {
             Kind::NodeReplaced => format!("node {node} was replaced{reason_suffix}"),
             Kind::NoQuorum => format!("quorum was lost {reason}"),
             Kind::CertificateEnds => format!("{node}: {reason}"),
-            Kind::OnTrial | Kind::Confirmed | Kind::TakenBack => reason.clone(),
+            Kind::Pending | Kind::Confirmed | Kind::TakenBack => reason.clone(),
             Kind::SourceFailed => format!("discovery for pool {pool} is failing{reason_suffix}"),
             Kind::SourceBack => format!("discovery for pool {pool} has recovered"),
             Kind::PublishingFailed => format!("publishing to {target} is failing{reason_suffix}"),

@@ -1,8 +1,9 @@
 //! Computes a node's desired kernel state from the replicated state.
 //!
 //! The inputs are the [`State`](crate::state::State), the node ID and what the node holds. The output is a
-//! [`NodePlan`](crate::kernel_diff::NodePlan). [`explain()`] and [`explain_weights()`] describe the same decisions as text.
-//! One function decides real server eligibility for all of them, so status output never contradicts the IPVS table.
+//! [`NodePlan`](crate::kernel_diff::NodePlan). [`explain()`] and [`explain_weights()`] describe the same decisions as
+//! text. One function decides real server eligibility for all of them, so status output never contradicts the IPVS
+//! table.
 //!
 //! A plan here is a desired state. The operations that reach it are computed in [`plan`](crate::kernel_diff).
 

@@ -1,7 +1,8 @@
 //! The subcommands of `lvsctl`. Each has a module with its arguments and implementation.
 //!
-//! To add a command, create a module such as `hello.rs`, and add `mod hello;` and `Hello(hello::Hello)` below. Then
-//! list its RPCs in `auth/rpcs_per_command.rs` and its group in `args/help.rs`, and regenerate the reference.
+//! To add a command, create a module such as `hello.rs` in one of the folders, and add `Hello(inspect::hello::Hello)`
+//! below. Then list its RPCs in `access/auth/rpcs_per_command.rs` and its group in `args/help.rs`, and regenerate the
+//! reference.
 //!
 //! ```text
 //! /// Description for `lvsctl --help`.
@@ -9,7 +10,7 @@
 //! pub(crate) struct Hello {}
 //!
 //! impl Hello {
-//!     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+//!     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
 //!         // Validate the input, get `options.client()?`, make the call, then `format_output`.
 //!     }
 //! }

@@ -1,8 +1,8 @@
 //! The kernel interface of lvsmesh: reads and changes one machine's kernel state through netlink, raw sockets and
 //! sysctls.
 //!
-//! This crate makes no decisions. It performs each [`Action`] that [`lvsmesh_core::kernel_diff`] produces. It has two main
-//! users:
+//! This crate makes no decisions. It performs each [`Action`] that [`lvsmesh_core::kernel_diff`] produces. It has two
+//! main users:
 //!
 //! - The reconciler uses the [`Kernel`] trait. [`Linux`] is the real implementation. [`fake::FakeKernel`] is an
 //!   in-memory one that returns the same errors. One test suite runs against both.

@@ -30,7 +30,7 @@ impl RollbackChecker {
         self.last_checked_index = state.applied();
         let revision = state.revision();
         self.documents.entry(revision).or_insert_with(|| Arc::clone(state.document()));
-        let unconfirmed = state.pending_change().map(|trial| (revision, trial.back_to));
+        let unconfirmed = state.pending_change().map(|pending| (revision, pending.back_to));
         let Some((unconfirmed_revision, back_to)) =
             std::mem::replace(&mut self.unconfirmed, unconfirmed)
         else {
@@ -71,7 +71,7 @@ impl RollbackChecker {
         match self.unconfirmed {
             None => Ok(()),
             Some((revision, _)) => {
-                let message = format!("revision {revision} is still on trial, long after its time");
+                let message = format!("revision {revision} is still pending, long after its time");
                 Err(Violation::new(message))
             }
         }

@@ -1,7 +1,7 @@
 //! Rolls back a change that is not confirmed in time, or that makes a working service or VIP group fail.
 //!
-//! The countdown uses this node's monotonic clock. Only the leader proposes [`Command::Confirmation`]. The decision logic is
-//! in [`lvsmesh_core::change::auto_rollback`].
+//! The countdown uses this node's monotonic clock. Only the leader proposes [`Command::Confirmation`]. The decision
+//! logic is in [`lvsmesh_core::change::auto_rollback`].
 
 use std::time::Duration;
 
@@ -74,10 +74,10 @@ async fn run_countdown<P: Proposer>(
                 tracing::debug!(%error, "cannot record the status of an unconfirmed change in the Raft log, retrying");
             }
         }
-        if let Some(trial) = applied.pending_change() {
+        if let Some(pending) = applied.pending_change() {
             // Each log entry about the change restarts the countdown, so wake up for it immediately.
             let next = state.wait_for(|now| {
-                now.state.pending_change().is_none_or(|it| it.index != trial.index)
+                now.state.pending_change().is_none_or(|it| it.index != pending.index)
             });
             if timeout(CHECK_INTERVAL, next).await.is_ok_and(|changed| changed.is_err()) {
                 return;

@@ -1,7 +1,7 @@
 //! Moves the VIPs back to a preferred director according to `fleet.failback`. Runs on the holder of each failover set.
 //!
-//! [`lvsmesh_core::failover::failback`] makes the decisions. This module queries the preferred directors, compares connection
-//! tables, starts the handover, and publishes what the next failback is waiting for.
+//! [`lvsmesh_core::failover::failback`] makes the decisions. This module queries the preferred directors, compares
+//! connection tables, starts the handover, and publishes what the next failback is waiting for.
 
 mod candidates;
 pub(crate) mod synced_connections;

@@ -1,7 +1,8 @@
 //! Delivers events to the targets in `fleet.notifications`. Runs on the leader, or on each holder if there is none.
 //!
-//! Events and each target's delivery progress are in the replicated state. Progress is recorded with [`Command::Observed`],
-//! and [`Batcher`] decides when to send. Each target has its own task, so a slow target blocks nothing else.
+//! Events and each target's delivery progress are in the replicated state. Progress is recorded with
+//! [`Command::Observed`], and [`Batcher`] decides when to send. Each target has its own task, so a slow target blocks
+//! nothing else.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -83,7 +83,9 @@ impl RecoverError {
             Self::Store(error) => error.hint(),
             Self::Running { .. } => Some("stop it first: `systemctl stop lvs-agent`".to_owned()),
             Self::Replay(RaftError::Store(error)) => error.hint(),
-            Self::Replay(_) => Some("a newer version of lvs-agent wrote this log entry: use that version for the recovery".to_owned()),
+            Self::Replay(_) => Some(
+                "a newer version of lvs-agent wrote this log entry: use that version for the recovery".to_owned(),
+            ),
             Self::Empty | Self::Removed { .. } => {
                 Some("choose another surviving node; `lvs-agent recover inspect` shows the state of each".to_owned())
             }

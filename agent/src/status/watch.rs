@@ -212,10 +212,10 @@ pub(crate) fn without_volatile_fields(status: &StatusResponse) -> StatusResponse
     let mut stable = status.clone();
     // New revisions also change the `revision` field.
     stable.revisions.clear();
-    if let Some(trial) = &mut stable.trial {
-        trial.left_ms = 0;
+    if let Some(pending) = &mut stable.trial {
+        pending.left_ms = 0;
         // The end time may differ slightly each time it is recomputed.
-        trial.end_unix_ms = 0;
+        pending.end_unix_ms = 0;
     }
     for node in &mut stable.nodes {
         // A stall within the tolerance is scheduling jitter.
@@ -239,14 +239,14 @@ pub(crate) fn change_awaiting_confirmation(
     state: &State,
     now_ms: u64,
 ) -> Option<lvsmesh_proto::v1::Trial> {
-    let trial = state.pending_change()?;
+    let pending = state.pending_change()?;
     Some(lvsmesh_proto::v1::Trial {
         revision: state.revision(),
-        back_to: trial.back_to,
-        author: trial.author.clone(),
+        back_to: pending.back_to,
+        author: pending.author.clone(),
         // The clocks of two machines may differ.
-        left_ms: trial.end_ms().saturating_sub(now_ms).min(trial.left_ms),
-        end_unix_ms: trial.end_ms(),
+        left_ms: pending.end_ms().saturating_sub(now_ms).min(pending.left_ms),
+        end_unix_ms: pending.end_ms(),
     })
 }
 

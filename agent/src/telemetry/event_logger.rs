@@ -181,7 +181,7 @@ const fn is_fault(kind: Kind) -> bool {
         | Kind::Undrained
         | Kind::PoolBack
         | Kind::NodeBack
-        | Kind::OnTrial
+        | Kind::Pending
         | Kind::Confirmed
         | Kind::DirectorsAgree
         | Kind::SourceBack

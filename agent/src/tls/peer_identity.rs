@@ -1,4 +1,4 @@
-//! The peer's identity, from its certificate. Its permissions are in `api/authorization.rs`.
+//! The peer's identity, from its certificate. Its permissions are in `api/access/authorization.rs`.
 
 use std::fmt;
 

@@ -330,7 +330,8 @@ impl Document {
     /// Returns a fault for each VIP that is a member's own address. The VIPs of `current` are exempt, so that a stored
     /// document with such an address can still be changed.
     ///
-    /// Call this before proposing a change. Applying a log entry must not depend on it, because stored entries may break it.
+    /// Call this before proposing a change. Applying a log entry must not depend on it, because stored entries may
+    /// break it.
     #[must_use]
     pub fn added_member_addresses<'a>(
         &self,

@@ -20,8 +20,8 @@ use super::inquiry::{Inquiries, Inquiry, Question, Subject, questions_of};
 use crate::model::NodeId;
 use crate::time::Mono;
 
-/// Interval between rounds. Shorter than [`crate::failover::director_ranking::CONFIRM_DELAY`], so that all directors detect a
-/// dead gateway before one of them acts.
+/// Interval between rounds. Shorter than [`crate::failover::director_ranking::CONFIRM_DELAY`], so that all directors
+/// detect a dead gateway before one of them acts.
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(400);
 const MAX_UNANSWERED_ROUNDS: u8 = 3;
 /// The same on a busy interface.

@@ -11,8 +11,8 @@
 //! it arrived on, and a redirect would make the real server send later replies directly to the client, without NAT. The
 //! kernel sends redirects if `send_redirects` is set for either `all` or the interface (`IN_DEV_TX_REDIRECTS`,
 //! include/linux/inetdevice.h), so both are cleared. IPv6 has no such sysctl, so real servers [ignore
-//! redirects](crate::kernel_diff::forwarding::redirect_sysctls) instead. Direct routing and tunnels bypass `ip_forward` and
-//! cause no redirects.
+//! redirects](crate::kernel_diff::forwarding::redirect_sysctls) instead. Direct routing and tunnels bypass `ip_forward`
+//! and cause no redirects.
 //!
 //! On a machine that is both director and real server:
 //!

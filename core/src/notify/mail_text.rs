@@ -101,7 +101,7 @@ fn subject_items(
             Kind::CertificateEnds => {
                 _ = other_headlines.insert(format!("certificate expiring on {}", event.node));
             }
-            Kind::OnTrial => _ = other_headlines.insert("a change awaits confirmation".to_owned()),
+            Kind::Pending => _ = other_headlines.insert("a change awaits confirmation".to_owned()),
             Kind::Confirmed => _ = other_headlines.insert("a change confirmed".to_owned()),
             Kind::TakenBack => _ = other_headlines.insert("a change was ROLLED BACK".to_owned()),
             Kind::NoQuorum => _ = other_headlines.insert("quorum was lost".to_owned()),

@@ -59,7 +59,7 @@ impl State {
             "revision {} will be rolled back in {timeout} unless it is confirmed",
             self.revision()
         );
-        self.events.emit(Event { reason, ..Event::new(Kind::OnTrial) });
+        self.events.emit(Event { reason, ..Event::new(Kind::Pending) });
         let (index, left_ms) = (self.applied_index, within_ms);
         self.pending_change = Some(PendingChange {
             author,

@@ -80,3 +80,16 @@ impl State {
         Rules::at(self.cluster_version)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The recorded logs cover the other rules. These have no effect on the state.
+    #[test]
+    fn follower_reports_what_the_previous_release_expects_at_each_version() {
+        let reports = |it: Rules| [it.reports_item_readiness, it.probes_links, it.reports_fitness];
+        let expected = [[false, false, false], [true, true, false], [true, true, true]];
+        assert_eq!([3, 4, 5].map(Rules::at).map(reports), expected);
+    }
+}

@@ -1,7 +1,6 @@
 //! Access to the VIP groups on trial, which [`State::document`] omits (ADR 0007).
 //!
-//! Such a group has `vips[].trial`, and is usually still served by keepalived. For the trial of a change that awaits
-//! confirmation, see `auto_rollback.rs`.
+//! Such a group has `vips[].trial`, and is usually still served by keepalived.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -17,7 +16,7 @@ impl State {
         self.history.document()
     }
 
-    /// Whether [`Self::document`] omits a VIP group on trial. A change that awaits confirmation does not count.
+    /// Whether [`Self::document`] omits a VIP group on trial.
     #[must_use]
     pub fn has_trials(&self) -> bool {
         !Arc::ptr_eq(self.document(), self.declared_document())

@@ -37,7 +37,8 @@ pub(crate) fn render_upgrade_status(status: &GetUpgradeResponse) -> String {
         }
     };
     format!(
-        "cluster version {cluster_version}, not finalized: nodes can be downgraded to a release of feature level {downgrade_level}\n\n{rows}\n\
+        "cluster version {cluster_version}, not finalized: nodes can be downgraded to a release of feature level \
+         {downgrade_level}\n\n{rows}\n\
          {pending}next: {next}\n"
     )
 }

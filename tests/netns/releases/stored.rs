@@ -109,8 +109,8 @@ fn crash_at_any_write_of_the_migration_loses_nothing() {
         agent.copy_stored_data(release);
         let wrapper = agent.directory().join("lvs-agent");
         let script = format!(
-            "#!/bin/sh\nexec strace -f -o /dev/null -P {} -e trace=fdatasync -e inject=fdatasync:signal=KILL:when={sync} \
-             timeout 10 {} \"$@\"\n",
+            "#!/bin/sh\nexec strace -f -o /dev/null -P {} -e trace=fdatasync \
+             -e inject=fdatasync:signal=KILL:when={sync} timeout 10 {} \"$@\"\n",
             agent.data_directory().join("raft.redb").display(),
             binary_path("lvs-agent").display()
         );

@@ -161,7 +161,7 @@ fn alert_effects(kind: Kind) -> Vec<(Kind, AlertEffect)> {
         | Kind::LocalChangeDropped
         | Kind::CertificateEnds
         | Kind::TrialVipMoved
-        | Kind::OnTrial
+        | Kind::Pending
         | Kind::Confirmed
         | Kind::TakenBack => vec![(kind, AlertEffect::FiresOnce)],
     }
@@ -175,7 +175,7 @@ fn severity(kind: Kind) -> &'static str {
         Kind::TrialVipMoved,
         Kind::Drained,
         Kind::DirectorDrained,
-        Kind::OnTrial,
+        Kind::Pending,
         Kind::Confirmed,
     ]
     .contains(&kind)

@@ -188,8 +188,8 @@ impl PeerPaths {
         })
     }
 
-    /// Returns [`Fitness::reaches_voters`](crate::failover::director_ranking::Fitness::reaches_voters). It is unknown for a while
-    /// after a repair, because a switch's ports do not all return at once.
+    /// Returns [`Fitness::reaches_voters`](crate::failover::director_ranking::Fitness::reaches_voters). It is unknown
+    /// for a while after a repair, because a switch's ports do not all return at once.
     #[must_use]
     pub fn reaches_voters(&self, now: Mono) -> Option<bool> {
         let has_majority = |uptime: Duration| {

@@ -29,7 +29,8 @@ use crate::kernel_diff::ipvs_table::{Destination, ServiceKey};
 use crate::kernel_diff::observed_kernel_state::Owned;
 use crate::kernel_diff::router_advertisements::{IPV6_FORWARDING_SYSCTL, is_accept_ra};
 
-/// The operations and ownership changes of one reconcile round. They lead to a [`NodePlan`](crate::kernel_diff::NodePlan).
+/// The operations and ownership changes of one reconcile round. They lead to a
+/// [`NodePlan`](crate::kernel_diff::NodePlan).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The operations, in execution order.

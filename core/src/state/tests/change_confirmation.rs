@@ -35,7 +35,7 @@ impl Fixture {
 
     fn confirmation_events(&self) -> Vec<String> {
         let describe = |event: &Event| {
-            let kinds = [Kind::OnTrial, Kind::Confirmed, Kind::TakenBack];
+            let kinds = [Kind::Pending, Kind::Confirmed, Kind::TakenBack];
             kinds.contains(&event.kind).then(|| event.to_string())
         };
         self.state.events().all().filter_map(describe).collect()

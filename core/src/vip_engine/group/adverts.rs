@@ -278,8 +278,8 @@ impl Group {
         self.is_learned_source(source)
     }
 
-    /// Whether an unmarked advert from a member's address may come from an agent, through a network that clears ECN bits.
-    /// That is assumed only for what a holder sends: an advert with the group's priority.
+    /// Whether an unmarked advert from a member's address may come from an agent, through a network that clears ECN
+    /// bits. That is assumed only for what a holder sends: an advert with the group's priority.
     fn may_have_lost_its_mark(&mut self, now: Mono, source: IpAddr, advert: &Advert) -> bool {
         self.coexist.require_probes();
         if advert.priority == PRIORITY_GOODBYE {

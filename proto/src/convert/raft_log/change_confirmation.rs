@@ -51,7 +51,7 @@ pub(super) fn decode_confirmation_update(
     wire: internal::ConfirmationUpdate,
 ) -> Result<Command, DecodeError> {
     use internal::confirmation_update::Update as Wire;
-    let update = match wire.update.ok_or(DecodeError::Missing { field: "trial.update" })? {
+    let update = match wire.update.ok_or(DecodeError::Missing { field: "pending.update" })? {
         Wire::Left(left_ms) => ConfirmationUpdate::Left(left_ms),
         Wire::Confirmed(author) => ConfirmationUpdate::Confirmed { author },
         Wire::TakenBack(internal::TakenBack { author, why, unix_ms }) => {
@@ -63,7 +63,7 @@ pub(super) fn decode_confirmation_update(
 
 /// Encodes a change that awaits confirmation for a snapshot. `document` is the snapshot's current document.
 pub(super) fn encode_pending_change(
-    trial: &PendingChange,
+    pending: &PendingChange,
     document: &Document,
 ) -> internal::PendingChange {
     let PendingChange {
@@ -75,7 +75,7 @@ pub(super) fn encode_pending_change(
         index,
         unix_ms,
         healthy_before,
-    } = trial;
+    } = pending;
     internal::PendingChange {
         author: author.clone(),
         back_to: *back_to,
@@ -92,7 +92,7 @@ pub(super) fn decode_pending_change(
     wire: internal::PendingChange,
     document: &Document,
 ) -> Result<PendingChange, DecodeError> {
-    let missing = DecodeError::Missing { field: "trial.back" };
+    let missing = DecodeError::Missing { field: "pending.back" };
     let rollback = wire
         .back
         .map(document_delta::decode_delta)

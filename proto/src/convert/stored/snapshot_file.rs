@@ -1,4 +1,4 @@
-//! A snapshot file that an agent up to 0.9.0 has saved for an older client. Its body is only an excerpt that this client
+//! A snapshot file that an earlier release has saved for an older client. Its body is only an excerpt that this client
 //! could decode, and its header has the complete state.
 
 use crate::internal::v1::SnapshotHeader;
