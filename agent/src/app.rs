@@ -395,6 +395,7 @@ impl Agent {
         stop_signal: impl Future<Output = &'static str>,
     ) -> Result<(), AppError> {
         let fleet = &self.handover.fleet;
+        let migration = older_members::raise_or_leave(&fleet.raft, &fleet.channels);
         // Each thread owns the only sender of its channel.
         let outcome = tokio::select! {
             biased;
@@ -405,6 +406,7 @@ impl Agent {
             () = wait_for_sender_drop(fleet.lease.tenure.clone()) => Err(AppError::Ended { part: "the lease thread" }),
             () = wait_for_sender_drop(fleet.raft.state.clone()) => Err(AppError::Ended { part: "the raft thread" }),
             ended = self.tasks.join_next() => Err(task_exit_error(ended)),
+            Err(error) = migration => Err(error),
         };
         notify_systemd(&[NotifyState::Stopping]);
         let raft_result = self.stop().await;

@@ -1,6 +1,6 @@
 //! On the leader: reconciles Raft's voters and learners with the fleet's members, one change at a time.
 //!
-//! A new leader first migrates a state of an older cluster version (ADR 0020).
+//! A new leader first assigns a fleet ID if the state has none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -48,10 +48,10 @@ async fn reconcile_membership(task: &Membership) {
         // Any change after this point wakes the wait below.
         let status = statuses.borrow_and_update().clone();
         let state = applied.borrow_and_update().state.clone();
-        let is_migrated = state.cluster_version() >= OLDEST && state.fleet_id().is_some();
-        if status.settled && status.backed && !is_migrated {
-            if let Err(error) = migrate_state(&task.fleet).await {
-                tracing::warn!(error, "cannot migrate the replicated state, retrying");
+        let needs_fleet_id = state.cluster_version() >= OLDEST && state.fleet_id().is_none();
+        if status.settled && status.backed && needs_fleet_id {
+            if let Err(error) = assign_fleet_id(&task.fleet).await {
+                tracing::warn!(error, "cannot assign a fleet ID, retrying");
                 sleep(RETRY_DELAY).await;
             }
             continue;
@@ -87,13 +87,9 @@ async fn reconcile_membership(task: &Membership) {
     }
 }
 
-/// Raises the cluster version to that of the previous release, and assigns a fleet ID if there is none.
-async fn migrate_state(fleet: &FleetHandle) -> Result<(), String> {
-    fleet.raft.raise_to_oldest_version().await.map_err(|error| chain(&error))?;
-    if fleet.applied_state().fleet_id().is_none() {
-        let id = FleetId::for_upgraded_fleet(random_bits().map_err(|error| error.to_string())?);
-        fleet.raft.propose(Command::SetFleetId(id)).await.map_err(|error| chain(&error))?;
-    }
+async fn assign_fleet_id(fleet: &FleetHandle) -> Result<(), String> {
+    let id = FleetId::for_upgraded_fleet(random_bits().map_err(|error| error.to_string())?);
+    fleet.raft.propose(Command::SetFleetId(id)).await.map_err(|error| chain(&error))?;
     Ok(())
 }
 

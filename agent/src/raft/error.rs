@@ -52,7 +52,8 @@ pub enum ProposeError {
         /// The current leader, if known.
         leader: Option<NodeId>,
     },
-    /// A leadership transfer is in progress, or too much data is uncommitted. The proposal had no effect.
+    /// A leadership transfer is in progress, too much data is uncommitted, or the cluster version is yet to be raised.
+    /// The proposal had no effect.
     #[error("the leader is not accepting changes at the moment")]
     Busy,
     /// The membership change is invalid, or another one is pending. The proposal had no effect.

@@ -118,12 +118,19 @@ impl RaftHandle {
         unix_ms: u64,
         command: Command,
     ) -> Result<Outcome, ProposeError> {
-        self.raise_to_oldest_version().await?;
+        // No new entry may be applied under the rules of an older version.
+        if self.state.borrow().state.cluster_version() < OLDEST {
+            let RaftStatus { leading, leader, .. } = *self.status.borrow();
+            return Err(if leading {
+                ProposeError::Busy
+            } else {
+                ProposeError::NotLeader { leader }
+            });
+        }
         self.append(unix_ms, command).await
     }
 
-    /// Raises the cluster version to [`OLDEST`] if it is lower. Every proposal waits for that, so that no new entry is
-    /// applied under the rules of an older version.
+    /// Raises the cluster version to [`OLDEST`] if it is lower. Other proposals are refused until then.
     ///
     /// # Errors
     ///
