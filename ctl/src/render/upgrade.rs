@@ -1,6 +1,6 @@
 //! Output of `lvsctl upgrade status`.
 
-use lvsmesh_core::version::OLDEST;
+use lvsmesh_core::version::{OLDEST, OLDEST_RELEASE};
 use lvsmesh_proto::v1::{GetUpgradeResponse, NodeVersion};
 use serde::Serialize;
 
@@ -29,7 +29,13 @@ pub(crate) fn render_upgrade_status(status: &GetUpgradeResponse) -> String {
         [] => String::new(),
         lines => format!("available after finalizing to {latest}:\n  {}\n\n", lines.join("\n  ")),
     };
-    let downgrade_level = OLDEST.max(*cluster_version);
+    let automatic_raise = if *cluster_version < OLDEST {
+        format!(
+            "\nthe first upgraded leader raises it to {OLDEST}, which ends downgrades below {OLDEST_RELEASE}"
+        )
+    } else {
+        String::new()
+    };
     let next = match blocking_nodes(status).as_slice() {
         [] => "run `lvsctl upgrade finalize`; nodes cannot be downgraded afterwards".to_owned(),
         nodes => {
@@ -38,7 +44,7 @@ pub(crate) fn render_upgrade_status(status: &GetUpgradeResponse) -> String {
     };
     format!(
         "cluster version {cluster_version}, not finalized: nodes can be downgraded to a release of feature level \
-         {downgrade_level}\n\n{rows}\n\
+         {cluster_version}{automatic_raise}\n\n{rows}\n\
          {pending}next: {next}\n"
     )
 }
@@ -90,7 +96,8 @@ mod tests {
             warnings: Vec::new(),
         };
         let expected = "\
-cluster version 3, not finalized: nodes can be downgraded to a release of feature level 10
+cluster version 3, not finalized: nodes can be downgraded to a release of feature level 3
+the first upgraded leader raises it to 10, which ends downgrades below 0.9.0
 
 NODE   VERSION  COMMIT   LEVEL  STATE
 lvs-1  0.2.0    1a2b3c4      4  up to date
