@@ -109,7 +109,7 @@ pub enum Command {
     },
     /// Change the desired state, and roll the change back unless it is confirmed.
     ///
-    /// The change is committed. Trying a change before its commit (`change_preview/trying.rs`) does not use this entry.
+    /// The change is committed. Trying a change before its commit (`change/preview/trying.rs`) does not use this entry.
     ApplyPending(UnconfirmedChange),
     /// Confirm or roll back the pending change, or record its remaining time.
     Confirmation {

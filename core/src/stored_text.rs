@@ -4,7 +4,10 @@
 //! Other code matches text too: `status` and the web UI to merge a node's warnings, `lvsctl` to word its errors, and
 //! the debug bundle to redact audit entries. Search for a sentence before rewording it.
 
-use crate::vrrp::hand_back_requests::{UNDO_TAKE_MESSAGE, YIELD_MESSAGE};
+/// The message of `lvsctl vip yield`, up to the group's name.
+pub const YIELD_MESSAGE: &str = "lvsctl vip yield ";
+/// The message with which `lvsctl vip take` undoes a failed takeover, up to the group's name.
+pub const UNDO_TAKE_MESSAGE: &str = "undo lvsctl vip take ";
 
 /// The command in an entry of the audit log, such as `drain rs-1 --service web: new kernel`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -5,8 +5,7 @@
 //! 1. Here: add a variant to [`Discovery`], and a struct for its settings.
 //! 2. `core/src/document/discovery.rs` and a new file in `discovery/` there: declare, read, write, validate and
 //!    describe its keys.
-//! 3. `core/src/document/feature_level/pool.rs`: give it a level. In `older_clients.rs` beside it, say whether it has
-//!    TLS files.
+//! 3. `core/src/document/feature_level.rs`: give it a level.
 //! 4. `core/src/change/preview/keys.rs`: classify what clients can notice when each key changes.
 //! 5. `ctl/src/command/inspect/debug/redact_text.rs`: classify each key as secret or public.
 //! 6. `proto/lvsmesh/v1/desired.proto` and `proto/src/convert/document/discovery.rs`: store and send it.

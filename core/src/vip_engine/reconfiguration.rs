@@ -1,10 +1,8 @@
 //! The rules by which a holder keeps or interrupts its claim when a group's configuration changes. The engine acts on
 //! them, and `lvsctl plan` predicts from them.
 
-use crate::model::{Coexist, Vip};
-
-/// The highest priority that `lvsctl vip yield` sets by default. A script may set it in another way.
-const MAX_YIELD_PRIORITY: u8 = 2;
+use crate::model::Vip;
+use crate::vrrp::hand_back_requests::yields_to_foreign_router;
 
 /// Why a holder stops answering for a changed group, although it keeps the group's failover set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,13 +21,6 @@ pub(super) fn is_same_virtual_router(old: &Vip, new: &Vip) -> bool {
         && old.advert_interface() == new.advert_interface()
         && old.vrrp.vrid == new.vrrp.vrid
         && old.is_ipv6_only() == new.is_ipv6_only()
-}
-
-/// Whether the change returns the group to a foreign router. Any other change to `coexist: yield` leaves the VIPs where
-/// they are.
-pub(crate) fn yields_to_foreign_router(old: &Vip, new: &Vip) -> bool {
-    (old.vrrp.coexist, new.vrrp.coexist) == (Coexist::Contest, Coexist::Yield)
-        && new.vrrp.priority <= MAX_YIELD_PRIORITY
 }
 
 /// Returns how a holder that serves `old` is interrupted by the change to `new`, if it is.

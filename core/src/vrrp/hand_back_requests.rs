@@ -9,12 +9,9 @@ use super::virtual_router::share_adverts;
 use crate::model::{Coexist, Vip};
 use crate::state::State;
 use crate::stored_text::RevisionIntent;
-use crate::vip_engine::reconfiguration::yields_to_foreign_router;
 
-/// The message of `lvsctl vip yield`, up to the group's name.
-pub const YIELD_MESSAGE: &str = "lvsctl vip yield ";
-/// The message with which `lvsctl vip take` undoes a failed takeover, up to the group's name.
-pub const UNDO_TAKE_MESSAGE: &str = "undo lvsctl vip take ";
+/// The highest priority that `lvsctl vip yield` sets by default. A script may set it in another way.
+const MAX_YIELD_PRIORITY: u8 = 2;
 
 /// A request to hand a group back. It is valid only for the configuration that it arrives with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +29,13 @@ pub type HandBacks = BTreeMap<String, HandBack>;
 pub(crate) fn is_takeover(old: &Vip, new: &Vip) -> bool {
     new.vrrp.coexist == Coexist::Contest
         && (old.vrrp.coexist == Coexist::Yield || old.vrrp.priority < new.vrrp.priority)
+}
+
+/// Whether the change returns the group to a foreign router. Any other change to `coexist: yield` leaves the VIPs where
+/// they are.
+pub(crate) fn yields_to_foreign_router(old: &Vip, new: &Vip) -> bool {
+    (old.vrrp.coexist, new.vrrp.coexist) == (Coexist::Contest, Coexist::Yield)
+        && new.vrrp.priority <= MAX_YIELD_PRIORITY
 }
 
 /// Whether the revision from `previous` to `current` is the takeover that returning to `target` undoes.

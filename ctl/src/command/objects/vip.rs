@@ -5,7 +5,7 @@ mod end_trial;
 mod take;
 
 use lvsmesh_core::model::{self, Coexist, Document, NoQuorum};
-use lvsmesh_core::vrrp::hand_back_requests::YIELD_MESSAGE;
+use lvsmesh_core::stored_text::YIELD_MESSAGE;
 use lvsmesh_core::vrrp::virtual_router::share_adverts;
 use lvsmesh_proto::v1;
 

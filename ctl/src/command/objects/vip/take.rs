@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::model::{Coexist, Vip};
-use lvsmesh_core::vrrp::hand_back_requests::UNDO_TAKE_MESSAGE;
+use lvsmesh_core::stored_text::UNDO_TAKE_MESSAGE;
 use lvsmesh_proto::internal::status::TrackResult;
 use lvsmesh_proto::v1;
 use tokio::time::{Instant, sleep};

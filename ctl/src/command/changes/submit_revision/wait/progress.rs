@@ -287,8 +287,13 @@ mod tests {
             real("192.0.2.4:80", 1, false, "refused"),
             real("192.0.2.5:80", 0, true, "drained by operator/ann"),
         ];
-        let service =
-            ServiceStatus { name: "web".into(), ready: 1, real_servers, ..Default::default() };
+        let service = ServiceStatus {
+            name: "web".into(),
+            verdict: "degraded".into(),
+            ready: 1,
+            real_servers,
+            ..Default::default()
+        };
         let status = StatusResponse {
             nodes: vec![node("a", 7, true), node("b", 6, true), node("c", 7, false)],
             services: vec![service],
