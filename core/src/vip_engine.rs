@@ -4,8 +4,8 @@
 //! *Inputs*: the configuration, lease datagrams, Raft's state, packets from the groups' segments, and the time.
 //! *Outputs*: packets to send, addresses to add and remove, and directives to Raft.
 //!
-//! [`Engine`](internal::Engine) owns the [lease](crate::lease) and one [`Group`](internal::Group) for each VIP group. A
-//! group keeps all its state itself, and is in one [`GroupState`](internal::GroupState):
+//! [`Engine`] owns the [lease](crate::lease) and one [`Group`] for each VIP group. A
+//! group keeps all its state itself, and is in one [`GroupState`]:
 //!
 //! ```text
 //!                      a lease is won, or a takeover is due         a foreign master, or an address in use
@@ -24,9 +24,9 @@
 //!                                                        └───────────────┘
 //! ```
 //!
-//! Releasing takes one step: the engine emits [`GroupEffect::Release`](internal::GroupEffect::Release) before any
+//! Releasing takes one step: the engine emits [`GroupEffect::Release`] before any
 //! effect that lets another node claim. A claim may take many steps, because `pacing.rs` limits the addresses and
-//! packets of each. The caller may also [return](internal::Input::Withheld) those for which it has had no time.
+//! packets of each. The caller may also [return](Input::Withheld) those for which it has had no time.
 //!
 //! A group combines three parts:
 //!
@@ -41,7 +41,7 @@
 //! `shared_routers.rs` merges the adverts of groups that are one virtual router.
 //!
 //! The engine only schedules emissions. The caller must read the clock and ask
-//! [`Engine::may_emit_until`](internal::Engine::may_emit_until) immediately before each (ADR 0002 rule 4).
+//! [`Engine::may_emit_until`] immediately before each (ADR 0002 rule 4).
 
 mod context;
 mod effect;
