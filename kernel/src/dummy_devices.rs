@@ -2,7 +2,7 @@
 //!
 //! FRR 10 ignores the metric, and selects the oldest of equal connected routes. So it gets its own layout:
 //!
-//! - [`QUIET`] is dormant, which hides it from FRR and marks this layout.
+//! - `QUIET` is dormant, which hides it from FRR and marks this layout.
 //! - An IPv4 address on [`SPARE`] is a peer address. Its route loses even though each renewal resets the age of
 //!   the route on [`READY`].
 //! - An IPv6 address is added to [`SPARE`] again after [`READY`], whose lower index keeps that order when FRR restarts.
@@ -52,7 +52,7 @@ pub const READY: Device = Device { name: "lvs-ready", metric: 100, lifetime_secs
 /// The devices, in the order in which an address is added to them.
 const DEVICES: [Device; 3] = [QUIET, SPARE, READY];
 
-/// The addresses of [`QUIET`], [`SPARE`] and [`READY`].
+/// The addresses of `QUIET`, [`SPARE`] and [`READY`].
 pub type Assignment = [BTreeSet<IpAddr>; 3];
 
 /// Returns the addresses that the devices currently have.

@@ -99,7 +99,7 @@ impl PreparedAddress {
         Self::with_prefix(ifindex, address.into(), lifetime, label)
     }
 
-    /// Like [`Self::with_label`], with any prefix length. The kernel treats each length as a separate IPv4 address.
+    /// Like `with_label`, with any prefix length. The kernel treats each length as a separate IPv4 address.
     #[must_use]
     pub fn with_prefix(
         ifindex: u32,

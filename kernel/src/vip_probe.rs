@@ -1,7 +1,7 @@
 //! Probe connections to a VIP on one chosen real server, forwarded the same way as a client's packets.
 //!
 //! An ordinary socket cannot do this, because the VIP is also local: the kernel delivers packets for it locally and
-//! drops packets from it. So packets are built here and sent by a [`PacketSender`]. One [`ProbeReplySocket`] per local
+//! drops packets from it. So packets are built here and sent by a `PacketSender`. One `ProbeReplySocket` per local
 //! address receives the replies for all connections.
 
 pub(crate) mod syn;

@@ -32,7 +32,7 @@ impl Secrets {
         Self(directory.into())
     }
 
-    /// Like [`Self::read`], for async code: a hung file system causes an error instead of blocking the runtime.
+    /// Returns the first line of a file. A hung file system causes an error instead of blocking the runtime.
     pub(crate) async fn load(&self, file: &str) -> Result<Secret, ClientError> {
         self.load_within(file, READ_TIMEOUT).await
     }
