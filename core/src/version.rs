@@ -8,7 +8,7 @@
 //! up to that level. Anything newer is a [`Feature`].
 
 /// The feature level of this release, and the cluster version of a fleet that it creates.
-pub const LEVEL: u32 = 10;
+pub const LEVEL: u32 = 11;
 
 /// The feature level of the previous release, which is the oldest that can run beside this one.
 pub const OLDEST: u32 = 10;
@@ -27,7 +27,10 @@ pub struct Feature {
 }
 
 impl Feature {
-    pub const ALL: [Self; 0] = [];
+    pub const NARROW_FORWARDING: Self = Self::new(11, "NAT services that do not turn the director into a router");
+    pub const VIEWER_BY_DEFAULT: Self = Self::new(11, "read-only access for operator certificates that name no role");
+
+    pub const ALL: [Self; 2] = [Self::NARROW_FORWARDING, Self::VIEWER_BY_DEFAULT];
 
     /// # Panics
     ///
