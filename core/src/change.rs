@@ -1,5 +1,6 @@
-//! Around a change of the document: its preview, its trace, and its automatic rollback.
+//! Around a change of the document: its preview, the changes that it undoes, its trace, and its automatic rollback.
 
 pub mod auto_rollback;
+pub mod outdated_file;
 pub mod preview;
 pub mod trace;

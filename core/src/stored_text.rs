@@ -54,6 +54,15 @@ impl<'a> RevisionIntent<'a> {
     }
 }
 
+/// Whether a revision with this message is a rollback, by an operator or by the fleet.
+#[must_use]
+pub fn is_rollback(message: &str) -> bool {
+    matches!(
+        RevisionIntent::parse(message),
+        Some(RevisionIntent::Rollback | RevisionIntent::AutomaticRollback)
+    )
+}
+
 /// Returns the pending revision that a revision with this message has rolled back, and the reason.
 #[must_use]
 pub fn rolled_back_revision(message: &str) -> Option<(u64, &str)> {

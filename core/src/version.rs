@@ -27,8 +27,10 @@ pub struct Feature {
 }
 
 impl Feature {
-    pub const NARROW_FORWARDING: Self = Self::new(11, "NAT services that do not turn the director into a router");
-    pub const VIEWER_BY_DEFAULT: Self = Self::new(11, "read-only access for operator certificates that name no role");
+    pub const NARROW_FORWARDING: Self =
+        Self::new(11, "NAT services that do not turn the director into a router");
+    pub const VIEWER_BY_DEFAULT: Self =
+        Self::new(11, "read-only access for operator certificates that name no role");
 
     pub const ALL: [Self; 2] = [Self::NARROW_FORWARDING, Self::VIEWER_BY_DEFAULT];
 

@@ -41,12 +41,12 @@ macro_rules! commands {
 mod access;
 mod changes;
 mod completion;
+mod consent;
 mod duration;
 mod inspect;
 mod interop;
 mod objects;
 mod operations;
-mod prompt;
 
 // In the order of the reference.
 commands! {

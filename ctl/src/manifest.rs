@@ -8,8 +8,29 @@ use lvsmesh_core::model::Document;
 
 use crate::error::{Exit, Failure};
 
+/// What a file says about the revision that it was copied from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FileOrigin {
+    /// The number in the comment `# revision N`, which `lvsctl get` writes above the document.
+    pub(crate) revision: Option<u64>,
+}
+
+impl FileOrigin {
+    pub(crate) fn of(text: &str) -> Self {
+        let lines = text.lines().map(str::trim).filter(|it| !it.is_empty() && *it != "---");
+        let revision = lines.map_while(|it| it.strip_prefix('#')).find_map(|comment| {
+            comment.trim().to_lowercase().strip_prefix("revision ")?.parse().ok()
+        });
+        Self { revision }
+    }
+}
+
 /// Reads the document in `path`, or on standard input if that is `-`.
 pub(crate) fn read(path: &Path) -> Result<Document, Failure> {
+    read_with_origin(path).map(|(document, _)| document)
+}
+
+pub(crate) fn read_with_origin(path: &Path) -> Result<(Document, FileOrigin), Failure> {
     let (name, text) = read_text(path)?;
     let parsed = text::yaml(&text);
     if !matches!(parsed, Ok(Value::Map(_)))
@@ -25,7 +46,9 @@ pub(crate) fn read(path: &Path) -> Result<Document, Failure> {
     if tree == Value::Null {
         return Err(Failure::new(Exit::Failed, format!("{name} contains no document")));
     }
-    document::decode(&tree).map_err(|faults| Failure::from_faults(&name, &faults))
+    let document =
+        document::decode(&tree).map_err(|faults| Failure::from_faults(&name, &faults))?;
+    Ok((document, FileOrigin::of(text.as_str())))
 }
 
 /// Reads `path`, or standard input for `-`. Returns the input's name for messages, and its text.

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use lvsmesh_tests::ci_job::Effect::{Foreseeable, Gap, Harmful, Harmless};
+use lvsmesh_tests::ci_job::Effect::{Foreseeable, Gap, Harmful, Harmless, Unforeseen};
 use lvsmesh_tests::ci_job::{Edit, assert_job_keeps_only_harmless_edits};
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::Options;
@@ -84,7 +84,7 @@ fn harmful_edits_are_refused_or_undone() {
         (Foreseeable, "blue/green with the old check path", &[("blue", "green"), (SERVERS, "{ address: 192.168.3.6, port: 80 }")]),
         (Foreseeable, "no weight", &[("port: 80 }", "port: 80, weight: 0 }")]),
         (Foreseeable, "a tiny connection limit", &[("port: 80 }", "port: 80, upper_threshold: 1 }")]),
-        (Harmful, "NAT without a return route", &[("scheduler: wrr", "scheduler: wrr, forwarding: nat")]),
+        (Unforeseen, "NAT without a return route", &[("scheduler: wrr", "scheduler: wrr, forwarding: nat")]),
         (Harmful, "the overflow scheduler", &[("wrr", "ovf")]),
         (Harmful, "a dead service on the port of the directors' proxy", &[("services:\n",
             "  - { name: new, real_servers: [{ address: 192.168.3.4, port: 8080 }], check: { kind: tcp } }\n\

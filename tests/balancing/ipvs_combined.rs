@@ -243,7 +243,7 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
             }
             Operation::Rollback => {
                 let before = self.ctl.run(&["get"]).expect_success();
-                let flags = ["--yes", "--drain", "3s", "--confirm-within", "5s"];
+                let flags = ["--drain", "3s", "--confirm-within", "5s"];
                 let _applied = self.ctl.apply(&self.document(&[RS_1], 9), &flags).expect_success();
                 let without_comments =
                     |text: &str| text.lines().filter(|it| !it.starts_with('#')).collect::<String>();
@@ -269,10 +269,8 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
 
     fn run_scenario(&self) {
         self.start_servers();
-        let _ready = self
-            .ctl
-            .apply(&self.document(&[RS_1, RS_2], 9), &["--yes", "--wait", "ready"])
-            .expect_success();
+        let _ready =
+            self.ctl.apply(&self.document(&[RS_1, RS_2], 9), &["--wait", "ready"]).expect_success();
         let initial_servers =
             if self.scenario.operation == Operation::Sorry { &[RS_2.0][..] } else { BOTH_SERVERS };
         self.wait_until_served_by(initial_servers, 0);
@@ -329,10 +327,8 @@ fn reused_client_port_reaches_main_pool_after_sorry_server_is_removed() {
         (cluster_with_many_clients(), Scenario::new("rr", "tcp", Operation::Sorry));
     let service = Service { cluster: &cluster, ctl: cluster.ctl(LVS_1.0), scenario, port: 100 };
     service.start_servers();
-    let _ready = service
-        .ctl
-        .apply(&service.document(&[], 9), &["--yes", "--wait", "ready"])
-        .expect_success();
+    let _ready =
+        service.ctl.apply(&service.document(&[], 9), &["--wait", "ready"]).expect_success();
     let client = SocketAddr::from(([192, 168, 3, CLIENT_ADDRESS_LAST_OCTETS.start], 5000));
     for (command, server) in [("drain", RS_1.0), ("undrain", RS_2.0)] {
         let _done = service.ctl.run(&[command, &RS_2.1.to_string()]).expect_success();
@@ -349,7 +345,7 @@ fn wait_ready_fails_when_a_changed_health_check_fails() {
         Service { cluster: &cluster, ctl: cluster.ctl(LVS_1.0), scenario: SCENARIOS[0], port: 100 };
     let _ready = service
         .ctl
-        .apply(&service.document(&[RS_1, RS_2], 9), &["--yes", "--wait", "ready"])
+        .apply(&service.document(&[RS_1, RS_2], 9), &["--wait", "ready"])
         .expect_success();
     let closed_port_document = service
         .document(&[RS_1, RS_2], 10)
@@ -383,7 +379,7 @@ fn rebuilt_mh_table_matches_holder_while_a_real_server_is_drained() {
     let _listener =
         cluster.lab.node(CLIENT.0).namespace.run_inside(|| TcpListener::bind((CLIENT.1, 9)));
     let ctl = service.ctl;
-    let _ready = ctl.apply(&document, &["--yes", "--wait", "ready"]).expect_success();
+    let _ready = ctl.apply(&document, &["--wait", "ready"]).expect_success();
     let _drained = ctl.run(&["drain", &CLIENT.1.to_string()]).expect_success();
     cluster.stop(LVS_2.0);
     cluster.lab.run_on(LVS_2.0, "ipvsadm -C");

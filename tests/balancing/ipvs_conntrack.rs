@@ -49,7 +49,7 @@ fn apply(fleet: &Fleet, extra_fleet_keys: &str, pools_and_services: String) {
         pools_and_services,
         ..Document::vip_only()
     };
-    let _applied = fleet.ctl.apply(&document.to_yaml(), &["--yes"]).expect_success();
+    let _applied = fleet.ctl.apply(&document.to_yaml(), &[]).expect_success();
     let _revision = fleet.wait_until_converged();
 }
 

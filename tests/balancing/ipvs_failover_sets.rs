@@ -180,7 +180,7 @@ fn sets_move_without_a_loop_and_the_survivor_acts_on_checks_and_drains() {
     retry_until_ok(&fleet, B, &["status"]);
 
     // The survivor must act as the holder of the named set, and not because it has taken over the default set.
-    let _applied = fleet.ctl.apply(&document(A), &["--yes"]).expect_success();
+    let _applied = fleet.ctl.apply(&document(A), &[]).expect_success();
     fleet.wait_until_converged();
     fleet.lab.unplug(A);
     fleet.kill(A);

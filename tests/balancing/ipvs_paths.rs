@@ -189,7 +189,7 @@ fn healthy_services_raise_no_alarm_through_failovers_and_drains() {
         }
         // Only probes have persistence templates on that real server.
         let _drained =
-            scene.lvsctl(&format!("drain {} --wait --deadline 20s", RS_1.0)).expect_success();
+            scene.lvsctl(&format!("drain {} --yes --wait --deadline 20s", RS_1.0)).expect_success();
         let _undrained = scene.lvsctl(&format!("undrain {}", RS_1.0)).expect_success();
         let _moved = scene.lvsctl(&format!("failover --to {next}")).expect_success();
         assert!(

@@ -205,9 +205,7 @@ fn ipv6_vip_with_only_ipv4_servers_is_reported_when_connection_sync_is_enabled()
     };
     assert!(!has_warning(fleet.ctl.apply(&tunnel_document(""), &["--dry-run"])));
     assert!(has_warning(
-        fleet
-            .ctl
-            .apply(&tunnel_document(", ipvs: { sync: { interface: eth0, id: 1 } }"), &["--yes"])
+        fleet.ctl.apply(&tunnel_document(", ipvs: { sync: { interface: eth0, id: 1 } }"), &[])
     ));
     for command in [&["status"][..], &["doctor", "lvs-1"], &["probe", "http"]] {
         eventually(command[0], TIMEOUT, || has_warning(fleet.ctl.run(command)).then_some(()));

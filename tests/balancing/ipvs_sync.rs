@@ -151,7 +151,7 @@ services: [{{ name: dns, vip: web, port: 9, protocol: udp, scheduler: rr, pool: 
     std::thread::scope(|scope| {
         let removal = scope.spawn(|| {
             std::thread::sleep(Duration::from_millis(500));
-            fleet.ctl.apply(&document(&[RS_1.1]).to_yaml(), &["--yes", "--wait"]).expect_success()
+            fleet.ctl.apply(&document(&[RS_1.1]).to_yaml(), &["--wait"]).expect_success()
         });
         while !removal.is_finished() && flows.len() < 500 {
             let flow = fleet.client().namespace.run_inside(|| UdpSocket::bind((CLIENT.1, 0)));

@@ -212,7 +212,7 @@ impl Testbed {
         };
         let apply = |with_checks| {
             let started_at = Instant::now();
-            while ctl.apply(&benchmark_document(options, with_checks), &["--yes"]).code != 0 {
+            while ctl.apply(&benchmark_document(options, with_checks), &[]).code != 0 {
                 assert!(started_at.elapsed() < Duration::from_secs(60), "the document is taken");
                 std::thread::sleep(Duration::from_millis(200));
             }

@@ -43,7 +43,7 @@ fn main() {
     }
     let group = format!("fleet: {{ name: {FLEET} }}\n{VIP_GROUP}");
     let apply = |document: &str| {
-        let _printed = fleet.ctl.apply(document, &["--yes", "--timeout", "120s"]).expect_success();
+        let _printed = fleet.ctl.apply(document, &["--timeout", "120s"]).expect_success();
         fleet.wait_until_converged();
     };
     let node = fleet.lab.node(KEEPALIVED.0);

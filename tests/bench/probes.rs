@@ -37,7 +37,7 @@ fn main() {
     for enabled in [false, true] {
         let _applied = fleet
             .ctl
-            .apply(&document_with_probes(enabled), &["--yes", "--timeout", "120s"])
+            .apply(&document_with_probes(enabled), &["--timeout", "120s"])
             .expect_success();
         fleet.wait_until_converged();
         let _moved = fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();

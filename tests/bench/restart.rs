@@ -34,8 +34,7 @@ fn main() {
     );
     let mut round = 0;
     publish(&file, round);
-    let _applied =
-        fleet.ctl.apply(&document(&file), &["--yes", "--timeout", "120s"]).expect_success();
+    let _applied = fleet.ctl.apply(&document(&file), &["--timeout", "120s"]).expect_success();
 
     println!("| log entries | CPU time until the agent is ready |\n|---|---|");
     for length in LOG_LENGTHS {

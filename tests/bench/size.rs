@@ -108,10 +108,8 @@ fn lose_half(machines: u8) {
     // Without the service, the directors hold a lease also on a kernel without IPVS.
     let document = document_with_vips(machines, 1);
     let pool = document.split("services:").next().unwrap_or_default();
-    let _applied = fleet
-        .ctl
-        .apply(&format!("{pool}    check: {{ kind: tcp }}\n"), &["--yes"])
-        .expect_success();
+    let _applied =
+        fleet.ctl.apply(&format!("{pool}    check: {{ kind: tcp }}\n"), &[]).expect_success();
     std::thread::sleep(IDLE_MEASUREMENT_TIME);
     let (term, lost) = (fleet.metric("lvsmesh_raft_term"), (machines - 3) / 2);
     let ports =
@@ -203,7 +201,7 @@ impl Fleet {
     /// the directors ineligible and causes an election, which must not be measured. With an empty pool, no real server
     /// has anything to configure yet.
     fn add_empty_service(&self) {
-        let _applied = self.ctl.apply(&document_with_vips(0, 1), &["--yes"]).expect_success();
+        let _applied = self.ctl.apply(&document_with_vips(0, 1), &[]).expect_success();
         std::thread::sleep(SETTLE_TIME);
         self.wait_for_status(|status| {
             status.quorum && status.nodes.iter().all(|node| node.revision == 1)
@@ -214,8 +212,7 @@ impl Fleet {
     fn measure_rollout(&self, machines: u8, vips: u8) -> (Duration, u64) {
         let before = self.metric("lvsmesh_raft_commit");
         let started_at = Instant::now();
-        let _applied =
-            self.ctl.apply(&document_with_vips(machines, vips), &["--yes"]).expect_success();
+        let _applied = self.ctl.apply(&document_with_vips(machines, vips), &[]).expect_success();
         self.wait_for_status(|status| {
             all_real_servers_ready(status, machines)
                 && status.nodes.iter().all(|node| node.revision == u64::from(vips) + 1)

@@ -81,7 +81,7 @@ fn main() {
             let listen =
                 |port| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).expect("the port is free");
             write_targets(&targets, arguments.discovered, weight);
-            let _outcome = fleet.ctl.apply(&document(&targets, weight), &["--yes"]);
+            let _outcome = fleet.ctl.apply(&document(&targets, weight), &[]);
             for port in PORTS.cycle().take(FLAPS_PER_STEP) {
                 if listeners.remove(&port).is_none() {
                     listeners.insert(port, fleet.client().namespace.run_inside(|| listen(port)));

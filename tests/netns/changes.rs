@@ -2,6 +2,7 @@
 
 mod ci_job;
 mod client_effects;
+mod consent;
 mod documents;
 mod drift;
 mod file_encodings;

@@ -233,7 +233,7 @@ fn drained_director_withdraws_its_route_and_leave_removes_the_devices() {
     fleet.agent(3).run_subcommand_ok(&["leave"]);
     assert!(!fleet.network.shell_output("lvs-3", "ip link").contains("lvs-"));
 
-    let _printed = fleet.ctl.apply("fleet: { name: routed }", &["--yes"]).expect_success();
+    let _printed = fleet.ctl.apply("fleet: { name: routed }", &[]).expect_success();
     fleet.network.wait_for_next_hops(&[]);
     eventually("the devices go with the last group", TIMEOUT, || {
         (!fleet.network.shell_output("lvs-1", "ip link").contains("lvs-")).then_some(())
@@ -263,7 +263,7 @@ fn director_typo_or_node_removal_is_rejected_when_it_would_withdraw_the_last_rou
     let mut fleet = start_fleet([Bird; 3], "");
     let document_for_director =
         |name: &str| document("", &format!(", routed: {{ directors: [{name}] }}"), "", []);
-    let typo = fleet.ctl.apply(&document_for_director("lvs3"), &["--yes"]);
+    let typo = fleet.ctl.apply(&document_for_director("lvs3"), &[]);
     assert!(typo.code != 0 && typo.err.contains("vips[0].routed.directors"), "{typo:?}");
     let unrouted =
         document("", "", "", []).replace("attach: routed", "interface: eth0, vrrp: { vrid: 7 }");
@@ -289,8 +289,7 @@ fn director_as_real_server_is_rejected_and_no_route_is_announced_without_ipvs() 
         "{refused:?}"
     );
     if !lvsmesh_tests::Lab::has_ipvs() {
-        let _printed =
-            fleet.ctl.apply(&document("", "", "", [(1, 1)]), &["--yes"]).expect_success();
+        let _printed = fleet.ctl.apply(&document("", "", "", [(1, 1)]), &[]).expect_success();
         fleet.network.wait_for_next_hops(&[]);
         assert_ne!(wait_for_output(&fleet, "status", "down: no director announces the VIP"), 0);
     }

@@ -1,4 +1,4 @@
-//! Applies tables of edits with the job of `docs/guides/ci.md`, and judges each by what a client receives.
+//! Applies tables of edits with the job of `docs/guides/ci.md` and with a plain `apply`, and judges the results.
 
 use std::process::Command;
 use std::time::Duration;
@@ -24,8 +24,10 @@ pub enum Effect {
     Gap,
     /// Lasting harm, from a mistake in checks, real servers, directors or interfaces. Most of these must be refused.
     Foreseeable,
-    /// Any other lasting harm.
+    /// Any other lasting harm that a plan shows.
     Harmful,
+    /// Lasting harm that no plan shows. Only the job notices it.
+    Unforeseen,
 }
 
 /// An edit's effect, its name, and the replacements that it makes in the document's text.
@@ -48,7 +50,8 @@ pub fn assert_job_keeps_only_harmless_edits(fleet: &Fleet, base: &str, edits: &[
             assert!(text.contains(old), "{name}: the document has no `{old}`");
             text.replace(old, new)
         });
-        match judge_edit(fleet, base, &edited, *effect) {
+        let plain = judge_plain_apply(fleet, base, &edited, *effect);
+        match plain.and_then(|()| judge_edit(fleet, base, &edited, *effect)) {
             Ok((fate, note)) => {
                 timing::log_line(&format!("{effect:?}: {name}: {fate:?}, {note}"));
                 foreseeable.extend((*effect == Effect::Foreseeable).then_some((name, fate)));
@@ -64,6 +67,31 @@ pub fn assert_job_keeps_only_harmless_edits(fleet: &Fleet, base: &str, edits: &[
     assert!(refused * 4 >= foreseeable.len() * 3, "too few were refused: {foreseeable:?}");
 }
 
+/// Without a terminal or an option, `apply` refuses the harm that a plan can show, and nothing else.
+fn judge_plain_apply(
+    fleet: &Fleet,
+    base: &str,
+    edited: &str,
+    effect: Effect,
+) -> Result<(), String> {
+    let is_wanted = match effect {
+        Effect::Harmless | Effect::Gap => true,
+        Effect::Foreseeable | Effect::Harmful => false,
+        Effect::Unforeseen => return Ok(()),
+    };
+    let _idle = restore(fleet, base);
+    let output = fleet.ctl.apply_without_consent(edited, &[]);
+    let is_right = output.code == i32::from(!is_wanted) && has_document(fleet, base) != is_wanted;
+    if is_right { Ok(()) } else { Err(format!("a plain apply: {output:#?}")) }
+}
+
+/// Applies `base`, and opens idle connections to it.
+fn restore(fleet: &Fleet, base: &str) -> Connections {
+    let _restored = fleet.ctl.apply(base, &["--wait", "no-worse"]).expect_success();
+    assert!(serves_new_clients(fleet), "the unedited document does not work");
+    Connections::open(fleet.client(), (VIP, 80).into(), IDLE_CONNECTIONS, request_timeout())
+}
+
 /// Returns the edit's fate with a note for the log, or what is wrong with it.
 fn judge_edit(
     fleet: &Fleet,
@@ -71,13 +99,11 @@ fn judge_edit(
     edited: &str,
     effect: Effect,
 ) -> Result<(Fate, String), String> {
-    let _restored = fleet.ctl.apply(base, &["--wait", "no-worse"]).expect_success();
-    assert!(serves_new_clients(fleet), "the unedited document does not work");
+    let _idle = restore(fleet, base);
     let revision = || fleet.ctl.run(&["history", "-n", "1", "-o", "json"]).expect_success();
     let old_revision = revision();
 
     let server = (VIP, 80).into();
-    let _idle = Connections::open(fleet.client(), server, IDLE_CONNECTIONS, request_timeout());
     let client =
         HttpClient::start(fleet.client(), server, Duration::from_millis(100), request_timeout());
     let job = run_job(fleet, edited);

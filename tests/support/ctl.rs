@@ -96,9 +96,15 @@ impl Lvsctl {
         command
     }
 
-    /// Writes `document` to a file and runs `lvsctl apply -f` on it.
+    /// Writes `document` to a file and runs `lvsctl apply --yes` on it. Many tests set up an outage on purpose.
     #[must_use]
     pub fn apply(&self, document: &str, extra_arguments: &[&str]) -> CtlOutput {
+        self.apply_without_consent(document, &[&["--yes"], extra_arguments].concat())
+    }
+
+    /// Like [`Self::apply`], without `--yes`.
+    #[must_use]
+    pub fn apply_without_consent(&self, document: &str, extra_arguments: &[&str]) -> CtlOutput {
         let file = self.directory.join("document.yaml");
         std::fs::write(&file, document).expect("the lab's directory is writable");
         let file = file.to_string_lossy();

@@ -3,6 +3,7 @@
 pub(crate) mod drain;
 pub(crate) mod drain_director;
 pub(crate) mod failover;
+mod last_server;
 pub(crate) mod overrides;
 pub(crate) mod push_pool_members;
 pub(crate) mod set_failover;

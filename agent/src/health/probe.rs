@@ -3,7 +3,7 @@
 mod dns;
 pub(super) mod file;
 mod grpc;
-mod http_get;
+pub(super) mod http_get;
 mod interim_responses;
 mod ping;
 mod smtp;

@@ -5,19 +5,21 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lvsmesh_core::command::Readiness;
 use lvsmesh_core::kernel_target::BlockedVips;
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::{Linux, dummy_devices};
-use lvsmesh_proto::internal::v1::ReportRequest;
-use tokio::time::sleep;
+use lvsmesh_proto::internal::v1::{GreetRequest, ReportRequest, Verdict};
+use tokio::time::{sleep, timeout};
 use tonic::Request;
 
 use super::bootstrap::{self, BootstrapError, log_path, remove_if_exists};
-use super::recover::{self, Findings};
+use super::recover::{self, Findings, RecoverError};
 use crate::config::Config;
+use crate::fleet::membership::removal_detection::stored_removal;
 use crate::lease;
-use crate::node::identity::Identity;
+use crate::node::identity::{Identity, IdentityError};
 use crate::node::owned_kernel_objects::OwnerRecord;
 use crate::pki::key_store::KeyStore;
 use crate::raft::storage::{RedbStore, StoreError};
@@ -28,10 +30,80 @@ use crate::transport::channels::{Channels, one_line, reason};
 use crate::transport::dial::Connector;
 use crate::transport::trailers;
 
-/// Timeout for one director to forward the out-of-service report to the leader.
+/// Timeout for one director to answer, or to forward the out-of-service report to the leader.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for directors, or the router, to stop sending traffic to this machine after it has withdrawn.
 const PROPAGATION_DELAY: Duration = Duration::from_millis(500);
+
+/// Says what [`leave`] would do to a node that is still a member. Returns `None` if the node is known to be none, or if
+/// `leave` would fail anyway.
+pub async fn harm_of_leaving(config: &Config, insecure: bool) -> Option<String> {
+    let (findings, authenticator) = match recover::inspect_with_authenticator(config) {
+        Ok(found) => found,
+        Err(
+            RecoverError::Identity(IdentityError::Absent { .. }) | RecoverError::Running { .. },
+        ) => {
+            return None;
+        }
+        Err(error) => return Some(format!("this node may still be a member ({error})")),
+    };
+    let Findings { node, fleet, id, members, .. } = &findings;
+    if members.iter().all(|it| it.id != *id) || has_stored_removal(config) {
+        return None;
+    }
+    if members.len() == 1 {
+        return Some(format!(
+            "{node} is the last member of fleet `{fleet}`, so this would delete the document, its history and the CA"
+        ));
+    }
+    let channels = channels(config, insecure, authenticator);
+    if let Ok(channels) = channels
+        && is_removed_according_to_directors(&channels, &findings).await
+    {
+        return None;
+    }
+    Some(format!(
+        "{node} is still a member of fleet `{fleet}`, which would wait for it until you run `lvsctl node remove {node}`"
+    ))
+}
+
+fn has_stored_removal(config: &Config) -> bool {
+    let identity = Identity::load(&config.data_dir, &config.name).ok();
+    let stored = identity.zip(recover::last_state(config).ok());
+    stored.is_some_and(|(identity, (_, state))| {
+        stored_removal(&config.data_dir, &identity, &state).is_some()
+    })
+}
+
+/// A node that was stopped before its removal, or before the fleet's recovery, has no record of that.
+async fn is_removed_according_to_directors(channels: &Channels, findings: &Findings) -> bool {
+    let Findings { fleet, id, epoch, members, .. } = findings;
+    let request = &GreetRequest { fleet: fleet.clone(), id: id.0, incarnation: 0, epoch: *epoch };
+    let directors = members.iter().filter(|it| it.id != *id && it.is_director());
+    let verdicts = directors.map(|member| async move {
+        let mut peer = channels.peer_client(member);
+        Some(
+            timeout(REPORT_TIMEOUT, peer.greet(request.clone()))
+                .await
+                .ok()?
+                .ok()?
+                .get_ref()
+                .verdict(),
+        )
+    });
+    let verdicts = join_all(verdicts).await;
+    verdicts.iter().flatten().any(|it| matches!(it, Verdict::Removed | Verdict::Superseded))
+}
+
+fn channels(
+    config: &Config,
+    insecure: bool,
+    authenticator: Authenticator,
+) -> Result<Channels, BootstrapError> {
+    let insecure = insecure || (config.tls.is_none() && !KeyStore::exists_in(&config.data_dir));
+    let connector = Connector::new(bootstrap::credentials(config, insecure)?);
+    Ok(Channels::new(connector.with_authenticator(authenticator)))
+}
 
 /// Removes all kernel state that lvsmesh owns, then deletes the identity and the Raft log. Meant to run after the node
 /// was removed from the fleet. A node that is still a member is first reported as out of service.
@@ -119,17 +191,13 @@ async fn report_out_of_service(
     if !findings.members.iter().any(|member| is_own_real_server(&member)) {
         return;
     }
-    let connector = match bootstrap::credentials(
-        config,
-        insecure || (config.tls.is_none() && !KeyStore::exists_in(&config.data_dir)),
-    ) {
-        Ok(credentials) => Connector::new(credentials).with_authenticator(authenticator),
+    let channels = match channels(config, insecure, authenticator) {
+        Ok(channels) => channels,
         Err(error) => {
             tracing::warn!(%error, "cannot notify the fleet that this real server is out of service");
             return;
         }
     };
-    let channels = Channels::new(connector);
     let fault = Some(fault.to_owned());
     let readiness = Readiness { node: findings.id, digest: 0, fault, items: None };
     let mut failures = Vec::new();

@@ -23,8 +23,10 @@ pub use simulation::{SimulatedSet, simulate_failures};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+pub(crate) use client_effects::summarize;
 pub use client_effects::{Impact, LiveDirectors, client_effects, tried_client_effects};
 pub use keys::key_impact;
+pub use services::services_left_without_servers;
 pub use simulation::{Simulation, simulate};
 pub use standbys::{lost_standby_warnings, no_standby_notes};
 pub(crate) use successions::{Succession, successions};

@@ -1,8 +1,8 @@
 //! Changes that await confirmation.
 //!
-//! Any later change confirms the pending one, because its author evidently found the fleet working. There are two
-//! exceptions. A change that restores the last confirmed document is a rollback. A change that itself awaits
-//! confirmation restarts the timer, and the rollback target remains the last confirmed document.
+//! Any later change confirms the pending one, so `lvsctl` needs consent for it. There are two exceptions. A change that
+//! restores the last confirmed document is a rollback. A change that itself awaits confirmation restarts the timer, and
+//! the rollback target remains the last confirmed document.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,9 +11,17 @@ use super::State;
 use super::pending_change::PendingChange;
 use crate::command::{Apply, ConfirmationUpdate, Outcome, Rejection, UnconfirmedChange};
 use crate::events::{Event, Kind};
-use crate::model::text;
+use crate::model::{Document, text};
 
 impl State {
+    /// Returns the pending revision that a change to `document` would confirm.
+    #[must_use]
+    pub fn revision_confirmed_by(&self, document: &Document) -> Option<u64> {
+        let pending = self.pending_change()?;
+        let is_new = *document != **self.declared_document() && *document != *pending.before;
+        is_new.then(|| self.revision())
+    }
+
     /// Applies a change and, if it succeeds, confirms or rolls back any pending change.
     pub(super) fn apply_and_confirm_pending(
         &mut self,

@@ -89,3 +89,16 @@ fn invalid_document_is_rejected_with_every_fault() {
     let missing = read(&directory.path().join("none.yaml")).unwrap_err();
     assert!(missing.message.contains("none.yaml"), "{}", missing.message);
 }
+
+#[test]
+fn revision_is_read_only_from_a_comment_above_the_document() {
+    for (text, revision) in [
+        ("# revision 7\nfleet: {}\n", Some(7)),
+        ("# Our fleet\r\n\r\n---\r\n#Revision 7 \r\nfleet: {}\r\n", Some(7)),
+        ("# copy of revision 7\nfleet: {}\n", None),
+        ("# revision 7 was wrong\nfleet: {}\n", None),
+        ("fleet: {}\n# revision 7\n", None),
+    ] {
+        assert_eq!(FileOrigin::of(text), FileOrigin { revision }, "{text}");
+    }
+}

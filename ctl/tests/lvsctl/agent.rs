@@ -289,7 +289,7 @@ impl Control for MockAgent {
     ) -> Result<Response<v1::SetOverrideResponse>, Status> {
         let real_servers = vec!["192.168.3.3:80".to_owned()];
         let response =
-            v1::SetOverrideResponse { real_servers, end_unix_ms: 7_200_000, warnings: vec![] };
+            v1::SetOverrideResponse { real_servers, end_unix_ms: 7_200_000, ..Default::default() };
         self.respond(request, response).await
     }
 

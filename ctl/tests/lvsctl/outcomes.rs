@@ -27,7 +27,7 @@ async fn apply_with_failures(failures: Vec<Status>) -> RunOutput {
         (0..3).for_each(|_| fleet.agent.script.respond(version.clone()));
         fleet.agent.script.fail::<v1::ApplyResponse>(failure);
     }
-    fleet.run(&format!("apply -f {path}")).await
+    fleet.run(&format!("apply -f {path} --expected-revision 3")).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

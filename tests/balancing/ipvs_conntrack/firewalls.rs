@@ -106,7 +106,7 @@ fn assert_connections_end_and_closed_port_stays_closed(fleet: &Fleet, firewall: 
         assert!(connect(fleet, (vip, 81).into()).is_err(), "{firewall}: port 81 of {vip} is open");
     }
     let server = RS_1.1.to_string();
-    let drain = ["drain", &server, "--service", "http", "--wait", "--deadline", "2m"];
+    let drain = ["drain", &server, "--yes", "--service", "http", "--wait", "--deadline", "2m"];
     let _drained = fleet.ctl.run(&drain).expect_success();
     let _undrained = fleet.ctl.run(&["undrain", &server, "--service", "http"]).expect_success();
 }

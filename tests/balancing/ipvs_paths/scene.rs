@@ -201,7 +201,7 @@ impl PathTestbed {
              pools:\n{pools}services:\n{service_entries}",
             ipv6_address(VIP)
         );
-        let _applied = fleet.ctl.apply(&document, &["--yes", "--wait", "ready"]).expect_success();
+        let _applied = fleet.ctl.apply(&document, &["--wait", "ready"]).expect_success();
         let _moved = fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();
         Self { fleet, services, connection_rounds: AtomicUsize::new(0) }
     }

@@ -338,7 +338,7 @@ fn directors_with_full_disks_avoid_a_dead_real_server_and_recover() {
             |port: u16| format!("{{ address: 192.0.2.1, port: {port}, weight: {weight} }}");
         let servers = (1..=500).map(server).collect::<Vec<_>>().join(", ");
         let pools = format!("pools:\n- {{ name: unused, real_servers: [{servers}] }}\n");
-        fleet.ctl.apply(&plain.replace("pools:\n", &pools), &["--yes"]).code != 0
+        fleet.ctl.apply(&plain.replace("pools:\n", &pools), &[]).code != 0
     };
     assert!((1..=100).any(is_refused));
     assert_served_until_all_spare(&fleet);

@@ -90,7 +90,7 @@ fn wait_for_weight(fleet: &Fleet, name: &str, weight: u8) {
 }
 
 fn apply(fleet: &Fleet, document: &str) {
-    let _applied = fleet.ctl.apply(document, &["--yes", "--wait", "ready"]).expect_success();
+    let _applied = fleet.ctl.apply(document, &["--wait", "ready"]).expect_success();
 }
 
 fn wait_for_warning(fleet: &Fleet, text: &str) {

@@ -159,7 +159,7 @@ fn take_refuses_a_group_on_trial_that_would_lose_a_service() {
     for (document, cause) in
         [(without_services, "has no such service"), (&failing, "no healthy real server")]
     {
-        let _applied = ctl.apply(document, &["--yes", "--wait", "ready"]).expect_success();
+        let _applied = ctl.apply(document, &["--wait", "ready"]).expect_success();
         let take = ctl.run(&["vip", "take", "web"]);
         assert!(
             take.code == 1 && take.err.contains(cause) && take.err.contains("nothing was changed"),
@@ -170,7 +170,7 @@ fn take_refuses_a_group_on_trial_that_would_lose_a_service() {
         wait_until_served(&trial.fleet.lab);
     }
 
-    let _applied = ctl.apply(imported, &["--yes", "--wait", "ready"]).expect_success();
+    let _applied = ctl.apply(imported, &["--wait", "ready"]).expect_success();
     trial.wait_for_preview("weight is 3, should be 7");
     let _taken = ctl.run(&["vip", "take", "web"]).expect_success();
     assert!(table(&trial.fleet.lab, LVS_2.0).contains("-w 7"));

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use lvsmesh_tests::ci_job::Effect::{Foreseeable, Gap, Harmful, Harmless};
+use lvsmesh_tests::ci_job::Effect::{Foreseeable, Gap, Harmful, Harmless, Unforeseen};
 use lvsmesh_tests::ci_job::{Edit, assert_job_keeps_only_harmless_edits};
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::fleet::Options;
@@ -58,9 +58,9 @@ fn harmful_edits_are_refused_or_undone() {
         (Harmful, "a mistyped address", &[("3.100", "3.110")]),
         (Harmful, "a truncated file", &[(GROUP, ""), ("  - { name: web", "#")]),
         (Harmful, "a director's own address", &[("3.100]", "3.100, 172.31.0.102]")]),
-        (Harmful, "another host's address", &[("3.100]", "3.100, 192.168.3.24]")]),
-        (Harmful, "a route that drops the replies", &[(KEYS, "routes: [{ to: 192.168.3.10/32, blackhole: true }]")]),
-        (Harmful, "a rule that drops the replies", &[(KEYS,
+        (Unforeseen, "another host's address", &[("3.100]", "3.100, 192.168.3.24]")]),
+        (Unforeseen, "a route that drops the replies", &[(KEYS, "routes: [{ to: 192.168.3.10/32, blackhole: true }]")]),
+        (Unforeseen, "a rule that drops the replies", &[(KEYS,
             "rules: [{ priority: 9, from: 192.168.3.100/32, table: 9 }], routes: [{ to: 0.0.0.0/0, blackhole: true, table: 9 }]")]),
         (Foreseeable, "a missing interface", &[("eth0", "eth9")]),
         (Foreseeable, "a missing interface and a new name", &[("eth0", "eth9"), ("name: web", "name: www")]),
@@ -107,7 +107,7 @@ fn job_undoes_its_change_on_the_previous_release() {
     let (fleet, _servers) = start(Options { release_directory, ..Options::default() });
     #[rustfmt::skip]
     let edits: &[Edit<'_>] = &[
-        (Harmful, "a rule that drops the replies", &[(KEYS,
+        (Unforeseen, "a rule that drops the replies", &[(KEYS,
             "rules: [{ priority: 9, from: 192.168.3.100/32, table: 9 }], routes: [{ to: 0.0.0.0/0, blackhole: true, table: 9 }]")]),
         (Harmless, "another VRID", &[("vrid: 51", "vrid: 52")]),
     ];

@@ -4,11 +4,11 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, Topology};
-use lvsmesh_tests::document::{Document, LVS_1};
+use lvsmesh_tests::document::LVS_1;
 use lvsmesh_tests::eventually;
 
 #[test]
-fn plan_starts_with_outage_warning_and_reapplying_confirms_a_pending_change() {
+fn plan_starts_with_outage_warning() {
     let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let ctl = cluster.ctl(LVS_1.0);
     let file = cluster.lab.root_directory().join("next.yaml");
@@ -16,15 +16,6 @@ fn plan_starts_with_outage_warning_and_reapplying_confirms_a_pending_change() {
         .expect("the lab's directory is writable");
     let plan = ctl.run(&["plan", "-f", &file.display().to_string()]).out;
     assert!(plan.starts_with("OUTAGE after this change: VIP group second ("), "{plan}");
-
-    let rest = "pools: [{ name: web, real_servers: [{ address: 10.9.0.1, port: 80 }] }]\n";
-    let document = Document { pools_and_services: rest.into(), ..cluster.document() }.to_yaml();
-    let _unconfirmed = ctl.apply(&document, &["--confirm-within", "5m"]).expect_success();
-    let reapplied = ctl.apply(&document, &[]).expect_success();
-    assert!(
-        reapplied.contains("nothing changed") && reapplied.contains("is now confirmed"),
-        "{reapplied}"
-    );
 }
 
 #[test]
@@ -48,7 +39,7 @@ fn unhealthy_server_stays_down_when_its_cli_created_pool_is_renamed() {
     };
     wait_for_down_event("api");
     let renamed = run("get").replace("name: api", "name: renamed");
-    let _applied = ctl.apply(&renamed, &["--yes"]).expect_success();
+    let _applied = ctl.apply(&renamed, &[]).expect_success();
     wait_for_down_event("renamed");
     let probes =
         cluster.agents[LVS_1.0].read_log().matches("real server is down pool=renamed").count();
@@ -79,7 +70,7 @@ fn ca_rotation_keeps_the_callers_login_and_lists_the_invalidated_logins() {
         printed
     };
     run(&["login", &login_path("ann")]);
-    let rotated = run(&["ca", "rotate", "--wait"]);
+    let rotated = run(&["ca", "rotate", "--yes", "--wait"]);
     assert!(rotated.contains("logins will stop working") && rotated.contains("bob"), "{rotated}");
     let operators = run(&["operator", "list"]);
     assert!(operators.contains("ann") && !operators.contains("bob"), "{operators}");

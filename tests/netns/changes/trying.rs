@@ -1,5 +1,6 @@
 //! Trying a change with real probes, and the outages that follow from what the directors report.
 
+use std::net::TcpListener;
 use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, DIRECTORS, GATEWAY, RS_2, Software, Topology};
@@ -63,6 +64,24 @@ pools: [{{ name: web, real_servers: [{first}], check: {{ kind: http, body: rs }}
         format!("echo 1 >/proc/sys/net/ipv4/conf/all/arp_ignore; ip address add {VIP}/32 dev lo");
     cluster.lab.run_on(RS_2.0, &add_vip);
     assert_accepted(&dry_run(&[(&first, &with_second)]), &format!(": accepted by {}", RS_2.1));
+}
+
+#[test]
+fn pools_that_share_a_check_send_each_server_one_probe() {
+    let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
+    let server = cluster.lab.node(RS_2.0).namespace.run_inside(|| TcpListener::bind((RS_2.1, 81)));
+    let server = server.unwrap();
+    let pool = |index| {
+        let servers = format!("[{{ address: {}, port: 81 }}]", RS_2.1);
+        format!(
+            "- {{ name: p{index}, real_servers: {servers}, check: {{ kind: tcp, rise: {index} }} }}\n"
+        )
+    };
+    let pools_and_services = format!("pools:\n{}", (1..=30).map(pool).collect::<String>());
+    let document = Document { pools_and_services, ..cluster.document() }.to_yaml();
+    assert_accepted(&dry_run(&cluster, &document, &[]), "pool p20: 1 passed");
+    server.set_nonblocking(true).unwrap();
+    assert_eq!(server.incoming().map_while(Result::ok).count(), 1);
 }
 
 #[test]

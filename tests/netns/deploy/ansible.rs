@@ -227,7 +227,7 @@ fn installed_collection_deploys_a_pair_by_hostname_and_fails_if_fleet_is_broken(
     site.machine(B).fail_over_to("lvs-2");
     site.machine(B).retry_until_ok("lvsctl node remove lvs-1 --yes");
     assert_play(false, &[], &["lvs-1 is not a member, according to lvs-2"]);
-    site.machine(A).run_ok("systemctl stop lvs-agent && lvs-agent leave");
+    site.machine(A).run_ok("systemctl stop lvs-agent && lvs-agent leave --yes");
     assert_play(true, &[], &[]);
     site.machine(A).retry_until_ok(&converged_command(2));
 }

@@ -69,7 +69,7 @@ fn only_the_rollback_of_the_newest_revision_undoes_a_takeover() {
     wait_until_served_by(&fleet, &directors);
     fleet.ctl.fail_over(&[]);
     let preview = fleet.ctl.run(&["rollback", "--dry-run"]);
-    assert!(preview.code == 3 && !preview.err.contains("hands it back"), "{preview:?}");
+    assert!(preview.code == 3 && preview.err.contains("unserved for about"), "{preview:?}");
     let longest_message = "x".repeat(1000);
     assert!(run(&fleet, &format!("rollback -m {longest_message}")).contains("hands it back"));
     wait_until_served_by(&fleet, &[RS_1.0]);

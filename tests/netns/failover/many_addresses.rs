@@ -126,7 +126,7 @@ fn ipv6_addresses_that_await_their_removal_are_fenced() {
     fleet.agent(LVS_1.0).process().signal(Signal::SIGCONT);
     let without_groups = format!("fleet: {{ name: {FLEET} }}\n");
     eventually("the groups are removed", TIMEOUT, || {
-        (fleet.ctl.apply(&without_groups, &["--yes"]).code == 0).then_some(())
+        (fleet.ctl.apply(&without_groups, &[]).code == 0).then_some(())
     });
     DIRECTORS.iter().for_each(|name| wait_until_removed_from(&fleet, &addresses, name));
 }

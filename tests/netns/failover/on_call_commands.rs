@@ -12,7 +12,7 @@ fn drain_explain_simulate_and_rollback_follow_the_live_pair() {
     cluster.wait_for_output(HOLDER, "simulate --kill lvs-1", 0, "holder  lvs-2, without a lease");
 
     cluster.wait_for_output(HOLDER, "fleet set failback=delayed", 0, "revision ");
-    cluster.wait_for_output(HOLDER, "rollback", 0, "another `lvsctl rollback` restores");
+    cluster.wait_for_output(HOLDER, "rollback", 0, "rolling back to revision");
     cluster.wait_for_output(HOLDER, "get fleet", 0, "failback: never");
 
     cluster.wait_for_output(HOLDER, "drain lvs-1", 0, "director lvs-1 is now drained");

@@ -220,7 +220,7 @@ fn vip_stays_on_lo_after_a_clean_stop_and_is_removed_on_leave() {
         probed.namespace(LVS_1.0).run_inside(read).unwrap().trim().to_owned()
     };
     assert_eq!(arp_ignore(), "1");
-    probed.fleet.agent(LVS_1.0).run_subcommand_ok(&["leave"]);
+    probed.fleet.agent(LVS_1.0).run_subcommand_ok(&["leave", "--yes"]);
     assert!(!probed.has_vip_on_lo(LVS_1.0));
     assert_eq!(arp_ignore(), "0");
     probed.assert_answer_order(&[LVS_1.0, LVS_2.0]);

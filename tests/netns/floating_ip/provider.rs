@@ -80,7 +80,7 @@ fn floating_ip_is_reassigned_when_old_holders_late_api_call_misroutes_it() {
     cluster.lab.run_on(GATEWAY.0, &format!("ip address add {FLOATING_IP}/32 dev lo"));
     let _removed = cluster.ctl(A).run(&["vip", "remove", "web", "--yes"]).expect_success();
     let (provider, [runner, _other]) = start_provider(&cluster);
-    let blocked = cluster.ctl(A).apply(&floating_ip_document(""), &["--yes", "--wait", "ready"]);
+    let blocked = cluster.ctl(A).apply(&floating_ip_document(""), &["--wait", "ready"]);
     assert!(
         blocked.code != 0 && blocked.err.contains("answers ARP or NDP for 203.0.113.9"),
         "{blocked:?}"
@@ -119,7 +119,7 @@ fn floating_ip_is_reassigned_when_old_holders_late_api_call_misroutes_it() {
 #[test]
 fn cloud_api_outage_is_reported_and_causes_only_one_handover() {
     let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
-    let _applied = cluster.ctl(A).apply(&floating_ip_document(""), &["--yes"]).expect_success();
+    let _applied = cluster.ctl(A).apply(&floating_ip_document(""), &[]).expect_success();
     let (provider, _runners) = start_provider(&cluster);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), FLOATING_IP);
     clients.wait_until_served_by(A);
@@ -160,7 +160,7 @@ fn pair_serves_and_fails_over_on_a_network_that_answers_every_arp_request() {
         extra_fleet_keys: ", no_quorum: auto".to_owned(),
         ..Document::vip_only()
     };
-    let _applied = cluster.ctl(A).apply(&document.to_yaml(), &["--yes"]).expect_success();
+    let _applied = cluster.ctl(A).apply(&document.to_yaml(), &[]).expect_success();
     cluster.wait_for_output(A, "status -o json", 3, "answers ARP or NDP for 203.0.113.9");
     assert!(!cluster.ctl(A).run(&["status"]).out.contains("probe=false"));
     cluster.lab.run_on(A, &format!("ping -c1 {} && {hide}", GATEWAY.1));

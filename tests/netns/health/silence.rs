@@ -84,7 +84,7 @@ fn unresponsive_servers_do_not_delay_failure_detection_with_few_descriptors() {
     agent.start();
     let document = document();
     timing::eventually("the document is taken", Duration::from_secs(60), || {
-        (ctl.apply(&document, &["--yes"]).code == 0).then_some(())
+        (ctl.apply(&document, &[]).code == 0).then_some(())
     });
 
     let down_log_lines = |pool: &str| {

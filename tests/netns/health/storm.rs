@@ -86,7 +86,7 @@ fn pools_keep_their_minimum_size_when_servers_flap_or_the_agent_is_paused() {
     let all: BTreeSet<u16> = SERVER_PORTS.collect();
     let mut servers = serve(&all);
     timing::eventually("the document is taken", Duration::from_secs(60), || {
-        (ctl.apply(&document(), &["--yes"]).code == 0).then_some(())
+        (ctl.apply(&document(), &[]).code == 0).then_some(())
     });
     let wait_until_all_serve = || {
         timing::eventually("all serve", Duration::from_secs(60), || {

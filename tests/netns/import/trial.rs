@@ -176,7 +176,7 @@ fn served_group_cannot_return_to_its_trial() {
         .expect_success();
     let returned = ended.replace("name: web", "name: other");
     assert_fails_with(
-        &ctl.apply(&returned, &["--yes", "--confirm-within", "1h"]),
+        &ctl.apply(&returned, &["--confirm-within", "1h"]),
         "without --confirm-within",
     );
     let _restored = ctl.apply(&pair.imported, &[]).expect_success();

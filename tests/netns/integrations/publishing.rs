@@ -102,7 +102,7 @@ fn assert_services_are_published<R: Registry>() {
     wait_for_registry(&registry, "the registry is back", WEB, Entry::Published);
     wait_for_registry(&registry, "the registry is back", MAIL, Entry::Published);
 
-    let _output = fleet.ctl.run(&["service", "remove", "web"]).expect_success();
+    let _output = fleet.ctl.run(&["service", "remove", "web", "--yes"]).expect_success();
     wait_for_registry(&registry, "deleted", WEB, Entry::Absent);
     assert_eq!(lookup_mismatch(&registry, MAIL, Entry::Published), None, "the other one stays");
     fleet.apply(&document_with_services(&[WEB], None));

@@ -190,7 +190,7 @@ fn snapshot_is_saved_inspected_and_restored() {
     assert_eq!(pending.code, 3, "{}{}", pending.out, pending.err);
     assert!(pending.out.contains("advert_interval"), "{}", pending.out);
     let unconfirmed = follower_ctl.run(&["snapshot", "restore", &file]);
-    assert_eq!(unconfirmed.code, 2, "nobody can answer the question: {}", unconfirmed.err);
+    assert_eq!(unconfirmed.code, 1, "nobody can answer the question: {}", unconfirmed.err);
     assert!(unconfirmed.err.contains("--yes"), "{}", unconfirmed.err);
     let restored = follower_ctl.run(&["snapshot", "restore", &file, "--yes"]).expect_success();
     assert!(restored.starts_with(&format!("revision {}: 1 change", first + 2)), "{restored}");
@@ -370,7 +370,7 @@ fn a_realserver_that_leaves_gets_no_new_connections() {
 
     // The agent leaves before the node is removed from the fleet.
     fleet.agent_mut(RS_1.0).stop_with(Signal::SIGTERM);
-    fleet.agent(RS_1.0).run_subcommand_ok(&["leave"]);
+    fleet.agent(RS_1.0).run_subcommand_ok(&["leave", "--yes"]);
     let is_excluded = |expected_reason: &'static str| {
         move |status: &lvsmesh_tests::ctl::Status| {
             real_server_state(status)

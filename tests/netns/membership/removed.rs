@@ -54,7 +54,7 @@ fn removed_director_that_missed_a_ca_rotation_is_named_on_both_sides() {
     let mut cluster = Cluster::allowing_double_answers(Software::Lvsmesh("auto"), "relaxed");
     cluster.boot(Topology::Pair);
     remove_second_director(&mut cluster);
-    let _rotated = cluster.ctl(SURVIVOR).run(&["ca", "rotate", "--wait"]).expect_success();
+    let _rotated = cluster.ctl(SURVIVOR).run(&["ca", "rotate", "--yes", "--wait"]).expect_success();
     shut_down(&mut cluster, SURVIVOR);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     cluster.start(REMOVED);

@@ -46,12 +46,11 @@ fn debug_bundle_contains_no_secrets() {
             .replace("SECRETS", &secrets.display().to_string());
         let text = text.replace("\"1111\"", &format!("pl4nt-v{revision}"));
         let reason = format!("because pl4nt-{revision}");
-        let _applied = fleet.ctl.apply(&text, &["--yes", "-m", &reason]).expect_success();
+        let _applied = fleet.ctl.apply(&text, &["-m", &reason]).expect_success();
     }
     let pending = document_with_secrets(3).to_yaml();
     let pending = pending.replace("SECRETS", &secrets.display().to_string());
-    let _pending =
-        fleet.ctl.apply(&pending, &["--yes", "--confirm-within", "10m"]).expect_success();
+    let _pending = fleet.ctl.apply(&pending, &["--confirm-within", "10m"]).expect_success();
     for arguments in [
         &["rollback", "--pending", "3", "-m", "pl4nt"][..],
         &["drain", "--director", LVS_2.0, "-m", "pl4nt"],

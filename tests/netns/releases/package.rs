@@ -35,7 +35,7 @@ fn create_fleet(site: &Site) {
 }
 
 fn apply(machine: &Machine, document: &str) {
-    machine.run_ok(&format!("lvsctl apply -f - <<'END'\n{document}\nEND"));
+    machine.run_ok(&format!("lvsctl apply --yes -f - <<'END'\n{document}\nEND"));
 }
 
 fn wait_for_success(machine: &Machine, description: &str, command: &str) {

@@ -58,7 +58,7 @@ fn document(fleet: &str, pool: &str) -> Document {
 /// Applies a document under the name of the stored fleets.
 fn apply(fleet: &Fleet, document: &Document) {
     let yaml = document.to_yaml().replacen(lvsmesh_tests::document::FLEET, FLEET, 1);
-    let _applied = fleet.ctl.apply(&yaml, &["--yes"]).expect_success();
+    let _applied = fleet.ctl.apply(&yaml, &[]).expect_success();
 }
 
 pub(super) fn run_json(ctl: &Lvsctl, command: &[&str]) -> Value {

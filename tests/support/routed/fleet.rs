@@ -116,7 +116,7 @@ impl RoutedFleet {
 
     /// Applies a document, and waits until every reachable kernel has it.
     pub fn apply(&self, document: &str) {
-        let _printed = self.ctl.apply(document, &["--yes"]).expect_success();
+        let _printed = self.ctl.apply(document, &[]).expect_success();
         self.wait_until_converged();
     }
 

@@ -13,7 +13,7 @@ use lvsmesh_core::kernel_target::implied_sysctls;
 use lvsmesh_core::kernel_target::missing_role_warnings;
 use lvsmesh_core::model::{Document, DocumentDelta, Member};
 use lvsmesh_core::routed_vips::directors;
-use lvsmesh_core::state::{PendingChange, State};
+use lvsmesh_core::state::State;
 use lvsmesh_core::version::{LEVEL, OLDEST};
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
@@ -219,11 +219,8 @@ async fn commit_or_preview_apply(
 ) -> Result<v1::ApplyResponse, CallError> {
     let author = context.author.as_str();
     let state = changes.fleet.applied_state();
-    let is_rollback = |pending: &PendingChange| {
-        *pending.before == apply.document && **state.declared_document() != apply.document
-    };
-    let confirmed = state.pending_change().filter(|it| within_ms.is_none() && !is_rollback(it));
-    let confirms = confirmed.map_or(0, |_| state.revision());
+    let confirmed = state.revision_confirmed_by(&apply.document).filter(|_| within_ms.is_none());
+    let confirms = confirmed.unwrap_or_default();
     let need = highest_need(&apply.document).filter(|need| need.level > state.cluster_version());
     if request.dry_run || need.is_some() {
         // A change that is rejected or changes nothing must not raise the cluster version.
@@ -289,6 +286,9 @@ async fn propose_document(
 ) -> Result<Outcome, CallError> {
     // The audit description is empty, because the history records the changes.
     let propose = |command| fleet.propose_idempotent(context, request_id, String::new(), command);
+    if let Some(outcome) = outcome_without_change(fleet, context, request_id, &apply).await? {
+        return Ok(outcome);
+    }
     let state = fleet.applied_state();
     let base = state.revision();
     let is_current = apply.expected_revision.is_none_or(|expected| expected == base);
@@ -309,6 +309,25 @@ async fn propose_document(
         }
         outcome => outcome,
     }
+}
+
+/// Returns the outcome if the document is the current one. It is then not proposed, because its entry would confirm a
+/// pending change.
+async fn outcome_without_change(
+    fleet: &FleetHandle,
+    context: &CallContext,
+    request_id: &str,
+    apply: &Apply,
+) -> Result<Option<Outcome>, CallError> {
+    let is_current =
+        |state: &State| state.revision() > 0 && apply.document == **state.declared_document();
+    if !is_current(&fleet.applied_state()) {
+        return Ok(None);
+    }
+    fleet.leader.confirm().await?;
+    let state = fleet.applied_state();
+    let unchanged = is_current(&state).then(|| Outcome::Unchanged { revision: state.revision() });
+    Ok(state.idempotency_cache().get(&context.author, request_id).or(unchanged))
 }
 
 /// Returns warnings about effects of the document that its author may not expect.

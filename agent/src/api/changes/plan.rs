@@ -5,11 +5,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::change::outdated_file::undone_changes;
 use lvsmesh_core::change::preview::{
     Findings, Impact, NeededDetails, ProjectedState, tried_client_effects,
 };
 use lvsmesh_core::command::{Amend, Apply, Command};
+use lvsmesh_core::document::feature_level::highest_need;
 use lvsmesh_core::model::{Document, DocumentDelta, Member};
+use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::convert::encode_entry;
 use lvsmesh_proto::internal::v1::ForeseeRequest;
@@ -171,6 +174,12 @@ async fn plan_for_clients(
     };
     let on_leader = || async {
         let document = document_jobs::validate(document.clone()).await?;
+        if request.expected_revision.max(request.file_revision)
+            > Some(fleet.applied_state().revision())
+        {
+            // This node may have just become the leader and not have applied that revision yet.
+            fleet.leader.confirm().await?;
+        }
         let state = fleet.applied_state();
         validate_change(&state, &document).await?;
         let heard = fleet.local.status().reporting;
@@ -180,8 +189,20 @@ async fn plan_for_clients(
         let reports = fleet.query_nodes(running).await;
         let expected_revision = request.expected_revision;
         let try_with = request.try_change.then_some(programs);
+        let mut undone = Some(Vec::new());
+        // The comparison would let a lower role guess secrets.
+        if let Some(base) = request.file_revision.filter(|_| context.role >= OperatorRole::Editor) {
+            let author = context.author.clone();
+            let job =
+                move |state: &State, file: &Document| undone_changes(state, base, file, &author);
+            undone = document_jobs::compare(&state, &document, job).await;
+        }
         let change = Change { state: &state, document, expected_revision, context, try_with };
-        Ok(change.predict(fleet, &reports).await?.0)
+        Ok(v1::PlanResponse {
+            file_revision_unknown: undone.is_none(),
+            undone: undone.unwrap_or_default(),
+            ..change.predict(fleet, &reports).await?.0
+        })
     };
     let forward = |channels, address| forward_plan(channels, address, context, request);
     fleet.leader.call(context, on_leader, forward).await
@@ -216,6 +237,9 @@ impl Change<'_> {
         // Listing sockets and connections takes time, which a plain plan does not spend.
         needed.listeners &= try_with.is_some();
         needed.connections &= try_with.is_some();
+        let confirms = state.revision_confirmed_by(&document).unwrap_or_default();
+        let level = highest_need(&document).map(|need| need.level);
+        let raised_cluster_version = level.filter(|it| *it > state.cluster_version());
         let document = Arc::unwrap_or_clone(document);
         let apply = Apply {
             document,
@@ -230,6 +254,8 @@ impl Change<'_> {
             unchanged: preview.unchanged,
             changes: preview.changes,
             covers_all_keys: true,
+            confirms,
+            raised_cluster_version: raised_cluster_version.unwrap_or_default(),
             tried: try_with.map(|_| v1::TryReport::default()),
             ..v1::PlanResponse::default()
         };

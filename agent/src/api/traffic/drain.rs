@@ -17,6 +17,7 @@ use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
+use super::last_server::Outages;
 use crate::api::changes::apply::validate_message_len;
 use crate::api::reads::explain_weights;
 use crate::fleet::calls::call_error::CallError;
@@ -104,6 +105,7 @@ async fn execute_drain(
         true => Command::Rebooted { places: places.clone() },
         false => Command::Drain { places: places.clone(), drain },
     };
+    let mut outages = None;
     if request.undo {
         let mut undrained = State::clone(&state);
         undrained.apply_locally(0, command.clone());
@@ -122,6 +124,13 @@ async fn execute_drain(
             });
         }
     } else {
+        let outages =
+            outages.insert(Outages::predict(fleet, context, &command, request.refuse_outage).await);
+        if outages.is_refused {
+            let refused_outages = outages.lines.clone();
+            return Ok(v1::DrainResponse { refused_outages, ..v1::DrainResponse::default() });
+        }
+        response.warnings.append(&mut outages.lines);
         response.warnings.extend(drain_warnings(&state, &request.service, &selected));
         response.warnings.extend(foreign_master_warnings(fleet, &request.service, &selected).await);
     }
@@ -215,11 +224,9 @@ fn drain_warnings(
         let name = &view.name;
         if leaving.is_empty() {
             continue;
-        } else if staying.is_empty() {
-            let consequence =
-                if view.sorry.is_empty() { "are refused" } else { "go to its sorry pool" };
+        } else if staying.is_empty() && !view.sorry.is_empty() {
             warnings.push(format!(
-                "service {name} has no other real server: new clients {consequence}"
+                "service {name} has no other real server: new clients go to its sorry pool"
             ));
         } else if view.scheduler == Scheduler::Dh.name() {
             warnings.push(dh_zero_weight_warning(name));

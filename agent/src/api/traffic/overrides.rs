@@ -12,6 +12,7 @@ use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::drain::{matching_real_servers, resolve_target};
+use super::last_server::Outages;
 use crate::api::changes::apply::validate_message_len;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
@@ -90,18 +91,19 @@ async fn execute_override(
         real_servers.extend(cleared.map(|(place, _)| place.real_server()));
     }
     let remaining_warning = wider_override_warning(&state, &places).filter(|_| verdict.is_none());
-    let local_warning = fleet
-        .submit_drain_or_override(
-            context,
-            description,
-            Command::Override { places, value: new_override },
-        )
-        .await?;
+    let command = Command::Override { places, value: new_override };
+    let outages = Outages::predict(fleet, context, &command, request.refuse_outage).await;
+    if outages.is_refused {
+        let refused_outages = outages.lines;
+        return Ok(v1::SetOverrideResponse { refused_outages, ..Default::default() });
+    }
+    let local_warning = fleet.submit_drain_or_override(context, description, command).await?;
     tracing::info!(what, ?verdict, author = context.author, "override");
     Ok(v1::SetOverrideResponse {
         real_servers,
         end_unix_ms: end_ms.unwrap_or_default(),
-        warnings: remaining_warning.into_iter().chain(local_warning).collect(),
+        warnings: outages.lines.into_iter().chain(remaining_warning).chain(local_warning).collect(),
+        refused_outages: Vec::new(),
     })
 }
 

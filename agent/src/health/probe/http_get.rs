@@ -152,7 +152,7 @@ impl HttpProbe {
         let contains_status =
             |range: &Statuses| (range.first..=range.last).contains(&status.as_u16());
         if !self.page.status.iter().any(contains_status) {
-            return Some(format!("returned HTTP {status}"));
+            return Some(status_fault(*status));
         }
         if let Some(body_regex) = &self.body_regex
             && !body_regex.is_match(&String::from_utf8_lossy(body))
@@ -168,6 +168,15 @@ impl HttpProbe {
         let sum = HEXLOWER.encode(&Md5::digest(body));
         (!sum.eq_ignore_ascii_case(digest)).then(|| format!("has the MD5 sum {sum}"))
     }
+}
+
+fn status_fault(status: http::StatusCode) -> String {
+    format!("returned HTTP {status}")
+}
+
+/// Whether a probe has failed with `fault` because the response had this status.
+pub(in crate::health) fn is_fault_of_status(fault: &str, status: http::StatusCode) -> bool {
+    fault.ends_with(&status_fault(status))
 }
 
 #[cfg(test)]

@@ -157,7 +157,7 @@ pub(super) fn by_name<T>(objects: &[T], name: fn(&T) -> &String) -> BTreeMap<&St
 }
 
 /// Lists the first few items, and counts the others.
-pub(super) fn summarize(mut items: impl Iterator<Item = impl Display>) -> String {
+pub(crate) fn summarize(mut items: impl Iterator<Item = impl Display>) -> String {
     let listed: Vec<String> = items.by_ref().take(MAX_LISTED).map(|it| it.to_string()).collect();
     match items.count() {
         0 => listed.join(", "),

@@ -101,6 +101,18 @@ pub(super) fn effects(
     effects
 }
 
+/// Returns the services, as they are `before`, that get new clients then and not `after`. Sorry servers count.
+#[must_use]
+pub fn services_left_without_servers(before: &State, after: &State) -> Vec<ServiceView> {
+    let facts = Facts::held(true);
+    let after = views_by_name(after);
+    let is_lost = |view: &ServiceView| {
+        !facts.verdict(view).is_outage()
+            && after.get(&view.name).is_some_and(|it| facts.verdict(it).is_outage())
+    };
+    explain(before).into_iter().filter(is_lost).collect()
+}
+
 /// Reports the new direct-routing servers that are not known to accept connections to the VIP.
 fn direct_routing_effects(new: &NewServers, findings: &Findings) -> Vec<ClientEffect> {
     let mut lacking = Vec::new();

@@ -13,6 +13,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use ipnet::IpNet;
 
@@ -26,11 +27,11 @@ use crate::health::data_path::listeners;
 use crate::health::probes::{ForwardingPath, PoolQueries, Query, agent_addresses};
 use crate::model::PoolIndex;
 use crate::model::{
-    CheckKind, Document, Forwarding, HeaderValue, Pool, Through, VipRoute, VipRule,
+    Check, CheckKind, Document, Forwarding, HeaderValue, Pool, Through, VipRoute, VipRule,
 };
 use crate::state::State;
 
-/// Maximum number of health check probes for one change.
+/// Maximum number of distinct health check probes for one change.
 const MAX_QUERIES: usize = 512;
 
 /// Number of real servers that are sampled from a pool whose probes exceed that limit.
@@ -259,11 +260,8 @@ fn pool_plans(old: &State, new: &State) -> Vec<PoolPlan> {
         let mut current: BTreeMap<SocketAddr, BTreeSet<Query>> = BTreeMap::new();
         if let Some(previous) = previous {
             let queries = PoolQueries::new(old, previous, &agents);
-            current.extend(
-                old.real_servers(previous)
-                    .iter()
-                    .map(|it| (it.socket_addr(), queries.of(it).into_iter().collect())),
-            );
+            let servers = old.real_servers(previous).iter();
+            current.extend(servers.map(|it| (it.socket_addr(), without_schedule(queries.of(it)))));
         }
         let queries = PoolQueries::new(new, pool, &agents);
         let mut servers = Vec::new();
@@ -272,7 +270,7 @@ fn pool_plans(old: &State, new: &State) -> Vec<PoolPlan> {
             let is_current =
                 |query: &Query| current.get(&address).is_some_and(|it| it.contains(query));
             let (kept, mut added): (Vec<_>, Vec<_>) =
-                queries.of(server).into_iter().partition(is_current);
+                without_schedule(queries.of(server)).into_iter().partition(is_current);
             if added.is_empty() {
                 continue;
             }
@@ -287,6 +285,18 @@ fn pool_plans(old: &State, new: &State) -> Vec<PoolPlan> {
         }
     }
     plans
+}
+
+/// Makes probes equal that differ only in when they are sent, and in how many results count.
+fn without_schedule(queries: Vec<Query>) -> BTreeSet<Query> {
+    let reset = |query: Query| {
+        let Check { interval, retries, delay_before_retry, rise, .. } =
+            Check::new(query.settings.kind);
+        let settings =
+            Check { interval, retries, delay_before_retry, rise, ..Check::clone(&query.settings) };
+        Query { settings: Arc::new(settings), ..query }
+    };
+    queries.into_iter().map(reset).collect()
 }
 
 /// Returns the paths for which the real servers' agents have set up their machines.
@@ -319,22 +329,27 @@ fn sample_pools(pools: &mut [PoolPlan], document: &Document) {
     let used: BTreeSet<&String> =
         document.services.iter().flat_map(|it| index.tiers(it)).map(|it| &it.name).collect();
     pools.sort_by_cached_key(|it| (!used.contains(&it.name), it.query_count()));
-    let mut remaining = MAX_QUERIES;
+    let mut selected: BTreeSet<Query> = BTreeSet::new();
     for pool in pools {
-        let step = match pool.query_count() <= remaining {
+        let all: BTreeSet<&Query> = pool.servers.iter().flat_map(|it| &it.queries).collect();
+        let step = match fits(&selected, all.into_iter()) {
             true => 1,
             false => pool.tried_servers().count().div_ceil(SAMPLE_LEN),
         };
         for (position, server) in
             pool.servers.iter_mut().filter(|it| !it.queries.is_empty()).enumerate()
         {
-            if position.is_multiple_of(step) && server.queries.len() <= remaining {
-                remaining -= server.queries.len();
+            if position.is_multiple_of(step) && fits(&selected, server.queries.iter()) {
+                selected.extend(server.queries.iter().cloned());
             } else {
                 server.queries = Vec::new();
             }
         }
     }
+}
+
+fn fits<'a>(selected: &BTreeSet<Query>, more: impl Iterator<Item = &'a Query>) -> bool {
+    selected.len() + more.filter(|it| !selected.contains(it)).count() <= MAX_QUERIES
 }
 
 fn path_plans(old: &State, new: &State) -> Vec<PathPlan> {

@@ -9,8 +9,8 @@ use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
 
 use crate::client::{Client, Retry};
+use crate::command::consent;
 use crate::command::inspect::status::fetch_status;
-use crate::command::prompt::{self, Answer};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -36,7 +36,7 @@ pub(crate) struct Rotate {
     #[arg(long, value_name = "NODE", add = Names::Nodes)]
     without: Vec<String>,
 
-    /// Do not prompt for confirmation. There is no prompt without a terminal.
+    /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
 
@@ -63,7 +63,7 @@ impl Ca {
                 format_output(format, &response, table).map(Outcome::success)
             }
             Self::Rotate(Rotate { without, yes, wait, deadline }) => {
-                if !yes && prompt::is_in_foreground() {
+                if !yes {
                     confirm_rotation(&client).await?;
                 }
                 let renewal = renewal::LoginRenewal::new()?;
@@ -112,18 +112,14 @@ async fn confirm_rotation(client: &Client) -> Result<(), Failure> {
     let valid = listed.operators.iter().filter(|it| u128::from(it.end_unix_ms) > now_ms);
     let names: BTreeSet<&str> = valid.map(|it| it.name.as_str()).collect();
     let logins = match Vec::from_iter(names).as_slice() {
-        [] => "No operator has a login.".to_owned(),
+        [] => "no operator has a login".to_owned(),
         names => format!(
-            "The logins of {} will stop working, unless this command renews yours.",
+            "the logins of {} would stop working, unless this command renews yours",
             names.join(", ")
         ),
     };
-    match prompt::ask_or_continue(&format!(
-        "This replaces the CA of fleet `{fleet}`, and ends its join tokens.\n{logins}"
-    ))? {
-        Answer::No => Err(Failure::new(Exit::Failed, "the CA was not rotated")),
-        Answer::Yes | Answer::Unattended => Ok(()),
-    }
+    let harm = format!("this would replace the CA of fleet `{fleet}`, and end its join tokens");
+    consent::require(&harm, &[logins])
 }
 
 /// Waits up to 30 s until an agent accepts the client's new certificate.

@@ -13,8 +13,7 @@ Examples:
   lvsctl apply -f lvs.yaml --dry-run             show what would change
   lvsctl apply -f lvs.yaml -m 'one more server'
   lvsctl apply -f lvs.yaml --confirm-within 5m   roll back unless you run `lvsctl confirm`
-  lvsctl apply -f lvs.yaml --drain 10m           drain removed real servers first
-  lvsctl get --revision 7 | lvsctl apply -f -    same as `lvsctl rollback 7`";
+  lvsctl apply -f lvs.yaml --drain 10m           drain removed real servers first";
 
 /// Replace the desired state of the fleet with a document.
 #[derive(Debug, clap::Args)]
@@ -34,11 +33,12 @@ pub(crate) struct Apply {
 
 impl Apply {
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        let Self { file, change_options, expected_revision } = self;
+        let Self { file, mut change_options, expected_revision } = self;
         change_options.validate()?;
-        let document = manifest::read(&file)?;
+        let (document, origin) = manifest::read_with_origin(&file)?;
+        change_options.file = Some(origin);
         ChangeRequest { document, expected_revision, change_options }
-            .submit(&options.client()?, options.format())
+            .submit(&options.client()?, options)
             .await
     }
 }

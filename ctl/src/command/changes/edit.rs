@@ -4,13 +4,13 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use lvsmesh_common::consent;
 use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document;
 use lvsmesh_core::model::Document;
 
 use super::get::{DesiredState, fetch_revision_to_change};
 use super::submit_revision::{ChangeOptions, ChangeRequest};
-use crate::command::prompt;
 use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
@@ -42,7 +42,7 @@ impl Edit {
                 .with_hint("`lvsctl status` shows which nodes are reachable"));
         }
         let text = format!(
-            "# Revision {revision} of fleet {}. To cancel, exit without making changes.\n{}",
+            "# revision {revision}\n# The document of fleet {}. To cancel, exit without making changes.\n{}",
             document.fleet.name,
             to_yaml(&Tree(&document::encode(&document)))?
         );
@@ -58,7 +58,7 @@ impl Edit {
             expected_revision: Some(revision),
             change_options: self.change_options,
         };
-        match change.submit(&client, options.format()).await {
+        match change.submit(&client, options).await {
             Ok(outcome) => Ok(outcome),
             Err(failure) => Err(keep_edited_file(path, failure)),
         }
@@ -76,9 +76,7 @@ fn edit_until_valid(path: &Path, original: &str) -> Result<Option<Document>, Fai
             Ok(document) => return Ok(Some(document)),
             Err(failure) => failure,
         };
-        let retry = prompt::is_interactive()
-            && prompt::ask_yes_no(&format!("{}\nEdit it again? [y/N] ", failure.render()))?;
-        if !retry {
+        if consent::ask(&format!("{}\nEdit it again?", failure.render())).is_err() {
             let saved_path = path.with_extension("kept.yaml");
             let copied = fs::copy(path, &saved_path).is_ok();
             return Err(if copied { with_saved_path(failure, &saved_path) } else { failure });

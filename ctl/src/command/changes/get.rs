@@ -83,7 +83,7 @@ impl Get {
         // A document has no table format, so the default is YAML.
         let fetch_and_render = async |client: &Client, format| {
             let response = call_get(client, self.revision).await?;
-            render_document(format, response, |document| match self.part {
+            render_document(format, response, self.revision > 0, |document| match self.part {
                 Some(part) => part.select(document, self.name.as_deref()),
                 None => Ok(document),
             })
@@ -183,14 +183,17 @@ fn decode_document(revision: u64, document: Option<v1::Document>) -> Result<Docu
 fn render_document(
     format: Format,
     response: v1::GetResponse,
+    is_chosen_revision: bool,
     select: impl FnOnce(Value) -> Result<Value, Failure>,
 ) -> Result<Outcome, Failure> {
     let v1::GetResponse { revision, document, stale, standing } = response;
     let document = decode_document(revision, document)?;
     let tree = select(document::encode(&document))?;
     let warning = if stale { STALE_WARNING } else { "" };
+    // `apply` checks the line `revision N`, but going back to a chosen revision is meant to undo the later ones.
+    let title = if is_chosen_revision { "copy of revision" } else { "revision" };
     let header = |prefix: &str| {
-        let lines = std::iter::once(format!("revision {revision}")).chain(standing.iter().cloned());
+        let lines = std::iter::once(format!("{title} {revision}")).chain(standing.iter().cloned());
         // Replace line breaks, so that a message cannot escape its comment line.
         let single_line =
             |line: String| line.replace(|c: char| c.is_control() || is_unicode_line_break(c), " ");

@@ -3,15 +3,17 @@
 mod pending;
 
 use lvsmesh_core::model::Vip;
+use lvsmesh_core::stored_text::is_rollback;
 use lvsmesh_core::vrrp::hand_back_requests::{rollback_needs_request, undoes_newest_takeover};
 
 use super::get::{DesiredState, call_history_fresh, fetch_revision, fetch_revision_to_change};
 use super::submit_revision::{ChangeOptions, ChangeRequest, MAX_MESSAGE_LEN, is_drain_revision};
 use crate::client::Client;
+use crate::command::consent;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Format, Outcome, print_stderr};
+use crate::output::{Outcome, print_stderr};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -26,7 +28,7 @@ const SEARCHED_REVISIONS: u32 = 10;
 
 /// Undo the last change, or restore the document of an earlier revision.
 ///
-/// A rollback is a new revision, so a second rollback without a number undoes the first.
+/// A rollback is a new revision. A second one without a number would bring the change back, and needs consent.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Rollback {
@@ -58,15 +60,15 @@ impl Rollback {
             return pending::roll_back(&client, format, revision, &change_options).await;
         }
         match revision {
-            Some(target) => restore(&client, format, target, None, change_options).await,
-            None => undo_last_change(&client, format, change_options).await,
+            Some(target) => restore(&client, options, target, None, change_options).await,
+            None => undo_last_change(&client, options, change_options).await,
         }
     }
 }
 
 async fn restore(
     client: &Client,
-    format: Format,
+    options: &Options,
     target: u64,
     expected_revision: Option<u64>,
     mut change_options: ChangeOptions,
@@ -74,19 +76,14 @@ async fn restore(
     let current = fetch_revision_to_change(client).await?;
     let restored = fetch_revision(client, target).await?;
     let takeovers = find_undone_takeovers(client, &current, &restored).await?;
-    if change_options.message.is_empty() || takeovers.iter().any(|it| it.is_newest) {
-        change_options.message = recognizable_message(target, &change_options.message);
-    }
-    let dry_run = change_options.dry_run;
+    change_options.message = recognizable_message(target, &change_options.message);
     let change = ChangeRequest { document: restored.document, expected_revision, change_options };
-    let mut outcome = change.submit(client, format).await?;
-    if !dry_run {
-        outcome.stderr.extend(takeovers.iter().map(|it| it.note(current.revision)));
-    }
+    let mut outcome = change.submit(client, options).await?;
+    outcome.stderr.extend(takeovers.iter().map(|it| it.note(current.revision)));
     Ok(outcome)
 }
 
-/// Returns the message by which directors recognize a rollback, followed by as much of `own` as fits.
+/// Returns the message by which directors and lvsctl recognize a rollback, followed by as much of `own` as fits.
 fn recognizable_message(target: u64, own: &str) -> String {
     let separator = if own.is_empty() { "" } else { ": " };
     let mut message = format!("rollback to revision {target}{separator}{own}");
@@ -109,7 +106,8 @@ impl UndoneTakeover {
         match self.is_newest {
             true => format!(
                 "note: if revision {newest_revision} took VIP group {group} from another VRRP master, this rollback hands \
-                 it back. Otherwise the fleet keeps it until you run `lvsctl vip yield {group}`\n"
+                 it back; if that master has stopped, the group is unserved for about three advert intervals. Otherwise \
+                 the fleet keeps it until you run `lvsctl vip yield {group}`\n"
             ),
             false => format!(
                 "note: the fleet keeps VIP group {group}; to hand it back to another VRRP router, run \
@@ -144,7 +142,7 @@ async fn find_undone_takeovers(
 
 async fn undo_last_change(
     client: &Client,
-    format: Format,
+    options: &Options,
     change_options: ChangeOptions,
 ) -> Result<Outcome, Failure> {
     let history = call_history_fresh(client, SEARCHED_REVISIONS).await?;
@@ -157,6 +155,14 @@ async fn undo_last_change(
             .with_hint("`lvsctl history` lists the available revisions"));
     };
     let (current, target, dry_run) = (last.revision, previous.revision, change_options.dry_run);
+    if is_rollback(&last.message) && !dry_run && !change_options.yes {
+        let details = [
+            format!("revision {current} by {}: {}", last.author, last.message),
+            "to go further back, name a revision from `lvsctl history`".to_owned(),
+        ];
+        let harm = format!("this would bring back revision {target}, which was just rolled back");
+        consent::require(&harm, &details)?;
+    }
     let verb = if dry_run { "would roll" } else { "rolling" };
     let separator = if last.message.is_empty() { "" } else { ": " };
     print_stderr(&format!(
@@ -164,18 +170,10 @@ async fn undo_last_change(
         last.author,
         last.message.replace('\n', " ")
     ));
-    match restore(client, format, target, Some(current), change_options).await {
-        Ok(mut outcome) => {
-            if !dry_run {
-                outcome.stderr += &format!(
-                    "note: another `lvsctl rollback` restores revision {current}; to go further back, name a revision\n"
-                );
-            }
-            Ok(outcome)
-        }
+    match restore(client, options, target, Some(current), change_options).await {
         Err(failure) if failure.exit_code == Exit::Conflict => Err(failure
             .with_hint(format!("to undo the newer revisions too, run `lvsctl rollback {target}`"))),
-        Err(failure) => Err(failure),
+        result => result,
     }
 }
 

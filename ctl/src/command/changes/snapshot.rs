@@ -10,7 +10,7 @@ use lvsmesh_proto::v1;
 use super::get::call_get_fresh;
 use super::submit_revision::{self, RunMode};
 use crate::client::{Client, Retry};
-use crate::command::prompt;
+use crate::command::consent::{self, shortened};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output};
@@ -192,7 +192,7 @@ async fn restore_snapshot(
         let text = format_output(
             format,
             &submit_revision::result_json(&preview, RunMode::DryRun),
-            || submit_revision::render_result(&preview, RunMode::DryRun, &[]),
+            || submit_revision::render_result(&preview, RunMode::DryRun),
         )?;
         return Ok(Outcome::success(text).with_exit_code(if pending {
             Exit::ChangesPending
@@ -200,20 +200,20 @@ async fn restore_snapshot(
             Exit::Success
         }));
     }
-    let question = format!(
-        "Revision {saved_revision} of fleet `{}`, saved {taken_at}, compared with the fleet's revision {}:\n{}Restore it? [y/N] ",
-        backup.state.fleet(),
-        current.revision,
-        preview.changes.iter().map(|change| format!("  {change}\n")).collect::<String>(),
-    );
-    let usage_error = format!("restoring revision {saved_revision} replaces the fleet's document");
-    if !args.yes && !prompt::confirm(&usage_error, &question)? {
-        return Err(Failure::new(Exit::Failed, "nothing was restored"));
+    if !args.yes {
+        let harm = format!(
+            "this would replace revision {} of fleet `{}` with revision {saved_revision}, saved {taken_at}",
+            current.revision,
+            backup.state.fleet(),
+        );
+        let warnings = submit_revision::collect_warnings(&preview);
+        let details = [shortened("", &preview.changes), shortened("warning: ", &warnings)];
+        consent::require(&harm, &details.concat())?;
     }
     let response = call_apply(client, v1::ApplyRequest { dry_run: false, ..request }).await?;
     let text =
         format_output(format, &submit_revision::result_json(&response, RunMode::Commit), || {
-            submit_revision::render_result(&response, RunMode::Commit, &[])
+            submit_revision::render_result(&response, RunMode::Commit)
         })?;
     Ok(Outcome::success(text))
 }

@@ -1,4 +1,4 @@
-//! Shared flow of commands that create a revision: confirm removals and outages, send the document, and wait for the rollout.
+//! Shared flow of commands that create a revision: get consent, send the document, and wait for the rollout.
 
 mod apply_request;
 mod confirmation;
@@ -11,8 +11,10 @@ use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
+use super::conflict_backoff::ConflictBackoff;
 use crate::client::Client;
 use crate::error::{Exit, Failure};
+use crate::options::Options;
 use crate::output::{Format, Outcome, format_output};
 use crate::render::pending_change;
 pub(crate) use apply_request::{
@@ -30,10 +32,29 @@ pub(crate) enum RunMode {
 }
 
 impl ChangeRequest {
-    /// Submits the change and renders the result. On a terminal, first prompts for confirmation if objects would be
-    /// removed, or clients would have an outage.
-    pub(crate) async fn submit(self, client: &Client, format: Format) -> Result<Outcome, Failure> {
-        self.submit_as(None, client, format).await
+    /// Submits the change, with consent if it is harmful, and renders the result.
+    ///
+    /// A change is committed only on top of the revision that it was planned for. If another one comes first, and no
+    /// option forbids that, it is planned again.
+    pub(crate) async fn submit(
+        self,
+        client: &Client,
+        options: &Options,
+    ) -> Result<Outcome, Failure> {
+        let ChangeOptions { refuse_outage, max_delete, drain, .. } = self.change_options;
+        let is_unconditional = self.expected_revision.is_none()
+            && !refuse_outage
+            && max_delete.is_none()
+            && drain.is_none();
+        let mut backoff = ConflictBackoff::new(options.connection.timeout);
+        loop {
+            match self.clone().submit_as(None, None, client, options.format()).await {
+                Err(failure) if failure.exit_code == Exit::Conflict && is_unconditional => {
+                    tokio::time::sleep(backoff.next_delay().ok_or(failure)?).await;
+                }
+                result => return result,
+            }
+        }
     }
 
     /// Like [`Self::submit`], for an `edit` of single objects in `base`. Its waits tolerate other edits. A conflict is
@@ -47,17 +68,19 @@ impl ChangeRequest {
     ) -> Result<Outcome, Failure> {
         let waits = self.change_options.wait.is_some() || self.change_options.drain.is_some();
         let edit = waits.then(|| OwnEdit::new(base, &self.document, edit));
-        self.submit_as(edit.as_ref(), client, format).await
+        self.submit_as(Some(base), edit.as_ref(), client, format).await
     }
 
     async fn submit_as(
         mut self,
+        base: Option<&Document>,
         edit: Option<&OwnEdit<'_>>,
         client: &Client,
         format: Format,
     ) -> Result<Outcome, Failure> {
         self.change_options.validate()?;
-        let known_warnings = self.confirm(client).await?;
+        let checked_revision = self.confirm(client, base).await?;
+        self.expected_revision = self.expected_revision.or(checked_revision);
         let dry_run = self.change_options.dry_run;
         let wait = Wait::prepare(client, &self.change_options).await?;
         let drained = match self.change_options.drain.filter(|_| !dry_run) {
@@ -87,9 +110,8 @@ impl ChangeRequest {
         let json = Json { trial: trial.clone(), ..result_json(&response, mode) };
         let pending_note =
             || trial.as_ref().map(pending_change::rollback_notice).unwrap_or_default();
-        let stdout = format_output(format, &json, || {
-            render_result(&response, mode, &known_warnings) + &pending_note()
-        })?;
+        let stdout =
+            format_output(format, &json, || render_result(&response, mode) + &pending_note())?;
         let pending = dry_run && !response.unchanged;
         if let Some(wait) = wait {
             let base = match (&trial, response.unchanged) {
@@ -114,28 +136,13 @@ pub(crate) fn failed_after_commit(stdout: String, failure: &Failure) -> Outcome 
     Outcome { stdout, stderr: failure.render(), exit_code: failure.exit_code }
 }
 
-/// Renders the result of an apply, omitting `known_warnings`.
-pub(crate) fn render_result(
-    response: &v1::ApplyResponse,
-    mode: RunMode,
-    known_warnings: &[String],
-) -> String {
+pub(crate) fn render_result(response: &v1::ApplyResponse, mode: RunMode) -> String {
     let v1::ApplyResponse { revision, unchanged, changes, .. } = response;
     if *unchanged {
-        let confirmed = match (response.confirms, mode) {
-            (0, _) => "",
-            (_, RunMode::DryRun) => {
-                "warning: this revision is awaiting confirmation; applying the same document without --confirm-within would confirm it\n"
-            }
-            (_, RunMode::Commit) => {
-                "warning: this revision was awaiting confirmation and is now confirmed: it will not be rolled back\n"
-            }
-        };
-        return format!("revision {revision} already matches; nothing changed\n{confirmed}");
+        return format!("revision {revision} already matches; nothing changed\n");
     }
-    let new_warnings =
-        collect_warnings(response).into_iter().filter(|line| !known_warnings.contains(line));
-    let warnings: String = new_warnings.map(|line| format!("warning: {line}\n")).collect();
+    let warnings: String =
+        collect_warnings(response).iter().map(|line| format!("warning: {line}\n")).collect();
     let mut text = match (mode, changes.len()) {
         (RunMode::DryRun, 1) => {
             format!("1 change to revision {revision} (dry run, nothing changed):\n")
@@ -152,7 +159,7 @@ pub(crate) fn render_result(
     text + &warnings
 }
 
-fn collect_warnings(response: &v1::ApplyResponse) -> Vec<String> {
+pub(crate) fn collect_warnings(response: &v1::ApplyResponse) -> Vec<String> {
     let confirms = (response.confirms > 0).then(|| {
         let revision = response.confirms;
         format!(
@@ -190,31 +197,28 @@ mod tests {
     }
 
     #[test]
-    fn apply_output_lists_changes_and_new_warnings() {
+    fn apply_output_lists_changes_and_warnings() {
         let one_change = apply_response(&["services/web: scheduler wlc -> rr"]);
         assert_eq!(
-            render_result(&one_change, RunMode::Commit, &[]),
+            render_result(&one_change, RunMode::Commit),
             "revision 7: 1 change\n  services/web: scheduler wlc -> rr\n"
         );
         assert_eq!(
-            render_result(&one_change, RunMode::DryRun, &[]),
+            render_result(&one_change, RunMode::DryRun),
             "1 change to revision 7 (dry run, nothing changed):\n  services/web: scheduler wlc -> rr\n"
         );
         let two_changes = apply_response(&["a: added", "b: removed"]);
         assert_eq!(
-            render_result(&two_changes, RunMode::Commit, &[]),
+            render_result(&two_changes, RunMode::Commit),
             "revision 7: 2 changes\n  a: added\n  b: removed\n"
         );
         let warned = v1::ApplyResponse { warnings: vec!["x: beware".to_owned()], ..two_changes };
         assert!(
-            render_result(&warned, RunMode::Commit, &[])
-                .ends_with("  b: removed\nwarning: x: beware\n")
+            render_result(&warned, RunMode::Commit).ends_with("  b: removed\nwarning: x: beware\n")
         );
-        let filtered = render_result(&warned, RunMode::Commit, &["x: beware".to_owned()]);
-        assert!(filtered.ends_with("  b: removed\n"), "{filtered}");
         for mode in [RunMode::Commit, RunMode::DryRun] {
             let unchanged_response = v1::ApplyResponse { unchanged: true, ..warned.clone() };
-            let text = render_result(&unchanged_response, mode, &[]);
+            let text = render_result(&unchanged_response, mode);
             assert_eq!(text, "revision 7 already matches; nothing changed\n");
         }
     }

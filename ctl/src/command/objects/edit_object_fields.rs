@@ -157,12 +157,13 @@ impl Remove {
 /// Merges a file's services, and the VIP groups and pools that they use, into the document.
 pub(crate) async fn merge_file(
     path: &Path,
-    change_options: ChangeOptions,
+    mut change_options: ChangeOptions,
     options: &Options,
 ) -> Result<Outcome, Failure> {
     let (name, text) = manifest::read_text(path)?;
     let tree = text::yaml(&text)
         .map_err(|fault| Failure::new(Exit::Failed, fault.format_for_file(&name)))?;
+    change_options.file = Some(manifest::FileOrigin::of(text.as_str()));
     let description = format!("services of {name}");
     submit_edit(options, change_options, &description, |document| {
         merge_objects(document, &tree, &name)

@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use crate::client::{Client, Retry};
 use crate::command::changes::submit_revision::{check_message_len, local_author};
+use crate::command::consent;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -80,6 +81,10 @@ pub(crate) struct Drain {
     #[arg(long)]
     for_reboot: bool,
 
+    /// Consent to leaving a service without a server.
+    #[arg(short, long)]
+    yes: bool,
+
     /// Wait until it has no connections; a director, until it gets no packets.
     #[arg(long)]
     wait: bool,
@@ -144,10 +149,14 @@ impl Drain {
             unverified_author: local_author(),
             for_reboot,
             service: filter.service.clone(),
-            if_healthy: false,
+            ..v1::DrainRequest::default()
         };
+        let send = async |refuse_outage| {
+            call_drain(&client, v1::DrainRequest { refuse_outage, ..request.clone() }).await
+        };
+        let sent = consent::send_guarded(self.yes || for_reboot, send, |it| &it.refused_outages);
         let may_mean_director = filter.service.is_empty() && !for_reboot;
-        let response = match call_drain(&client, request).await {
+        let response = match sent.await {
             Ok(response) => response,
             Err(failure) => {
                 if may_mean_director

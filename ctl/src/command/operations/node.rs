@@ -4,10 +4,10 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use crate::client::{Client, Retry};
+use crate::command::consent;
 use crate::command::inspect::status::fetch_status;
 use crate::command::inspect::watch::WatchOption;
 use crate::command::objects::vip::is_left_to_external_master;
-use crate::command::prompt;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -141,9 +141,12 @@ async fn declare_down(
     if !yes {
         let status = fetch_status(client).await?;
         find_node(&status, &name)?;
-        if !confirm_down(&name, &status.answered_by)? {
-            return Err(Failure::new(Exit::Failed, format!("node `{name}` was not declared down")));
-        }
+        let survivor = &status.answered_by;
+        let details = [
+            format!("that is safe only if {name} is powered off, or its agent is stopped"),
+            format!("if somebody does the same on {name}, the changes of one of them are lost"),
+        ];
+        consent::require(&format!("{survivor} would accept changes without {name}"), &details)?;
     }
     let request = v1::DeclareNodeDownRequest { name: name.clone() };
     // A retry could reach the other side of a partition.
@@ -161,16 +164,6 @@ async fn declare_down(
     Ok(Outcome::success(text))
 }
 
-fn confirm_down(name: &str, survivor: &str) -> Result<bool, Failure> {
-    prompt::confirm(
-        &format!("declaring node `{name}` down is safe only if it is not running"),
-        &format!(
-            "{survivor} will accept changes without {name}. If somebody does the same on {name}, the changes of one \
-             of them are lost.\nIs {name} powered off, or its agent stopped? [y/N] "
-        ),
-    )
-}
-
 async fn remove_node(
     client: &Client,
     format: Format,
@@ -181,9 +174,10 @@ async fn remove_node(
     if !yes {
         let status = fetch_status(client).await?;
         find_node(&status, &name)?;
-        if !confirm_removal(&name, &status.fleet)? {
-            return Err(Failure::new(Exit::Failed, format!("node `{name}` was not removed")));
-        }
+        consent::require(
+            &format!("this would permanently remove node `{name}` from fleet `{}`", status.fleet),
+            &["it would no longer vote, hold VIPs, or get traffic as a real server".to_owned()],
+        )?;
     }
     let request = v1::RemoveNodeRequest { name: name.clone() };
     let response = client
@@ -228,15 +222,6 @@ fn find_node<'a>(
     let names: Vec<&str> = status.nodes.iter().map(|node| node.name.as_str()).collect();
     Err(Failure::new(Exit::NotFound, format!("node `{name}` not found"))
         .with_hint(format!("the fleet has {}", names.join(", "))))
-}
-
-fn confirm_removal(name: &str, fleet: &str) -> Result<bool, Failure> {
-    prompt::confirm(
-        &format!("removing node `{name}` is permanent: it will no longer vote or get traffic"),
-        &format!(
-            "This permanently removes node `{name}` from fleet `{fleet}`: it will no longer vote, hold VIPs, or get traffic as a real server.\nRemove it? [y/N] "
-        ),
-    )
 }
 
 #[derive(Debug, Serialize)]

@@ -6,6 +6,7 @@ use lvsmesh_proto::v1;
 
 use crate::client::Retry;
 use crate::command::changes::submit_revision::{check_message_len, local_author};
+use crate::command::consent;
 use crate::command::duration::parse_duration_with_days;
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
@@ -52,26 +53,34 @@ pub(crate) struct Override {
     /// The reason, shown in the status; at most 1000 bytes.
     #[arg(short, long, value_name = "TEXT", default_value = "")]
     message: String,
+
+    /// Consent to leaving a service without a server.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 impl Override {
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         check_message_len(&self.message)?;
         let lifetime_ms = self.lifetime.map_or(0, |lifetime| lifetime.as_millis());
-        let request = v1::SetOverrideRequest {
-            what: self.what.clone(),
-            weight: self.weight,
-            up: (self.up || self.down).then_some(self.up),
-            lifetime_ms: u64::try_from(lifetime_ms).unwrap_or(u64::MAX),
-            message: self.message.clone(),
-            unverified_author: local_author(),
+        let client = options.client()?;
+        let send = async |refuse_outage| {
+            let request = v1::SetOverrideRequest {
+                what: self.what.clone(),
+                weight: self.weight,
+                up: (self.up || self.down).then_some(self.up),
+                lifetime_ms: u64::try_from(lifetime_ms).unwrap_or(u64::MAX),
+                message: self.message.clone(),
+                unverified_author: local_author(),
+                refuse_outage,
+            };
+            client
+                .call_mutating(Retry::Idempotent, request, async |control, request| {
+                    control.set_override(request).await
+                })
+                .await
         };
-        let response = options
-            .client()?
-            .call_mutating(Retry::Idempotent, request, async |control, request| {
-                control.set_override(request).await
-            })
-            .await?;
+        let response = consent::send_guarded(self.yes, send, |it| &it.refused_outages).await?;
         let text = format_output(options.format(), &response, || self.render_result(&response))?;
         Ok(Outcome::success(text).with_warnings(&response.warnings))
     }

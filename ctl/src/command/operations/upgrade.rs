@@ -4,9 +4,9 @@ use lvsmesh_proto::v1;
 
 use crate::client::{Client, Retry};
 use crate::command::changes::submit_revision::local_author;
+use crate::command::consent::{self, shortened};
 use crate::command::inspect::status::fetch_status;
-use crate::command::prompt;
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
 use crate::render::upgrade as render;
@@ -18,7 +18,7 @@ pub(crate) enum Upgrade {
     Status,
     /// Enable the new version's features. Nodes cannot be downgraded to a release without them afterwards.
     Finalize {
-        /// Do not prompt for confirmation. There is no prompt without a terminal.
+        /// Do not ask for confirmation.
         #[arg(short, long)]
         yes: bool,
     },
@@ -34,18 +34,16 @@ impl Upgrade {
             return Ok(Outcome::success(text).with_warnings(&status.warnings));
         };
         let (from, to) = (status.cluster_version, status.latest);
-        let asks = from < to && !yes && prompt::is_interactive();
+        let asks = from < to && !yes;
         if asks {
             let fleet = fetch_status(&client).await?.fleet;
-            let warnings: String =
-                status.warnings.iter().map(|line| format!("warning: {line}\n")).collect();
-            let question = format!(
-                "{warnings}This raises the cluster version of fleet `{fleet}` from {from} to {to}. \
-                 Nodes cannot be downgraded afterwards.\nFinalize the upgrade? [y/N] "
+            let harm = format!(
+                "this would raise the cluster version of fleet `{fleet}` from {from} to {to}, after which nodes \
+                 cannot be downgraded"
             );
-            if !prompt::ask_yes_no(&question)? {
-                return Err(Failure::new(Exit::Failed, "nothing was changed"));
-            }
+            let details =
+                [shortened("enables ", &status.pending), shortened("warning: ", &status.warnings)];
+            consent::require(&harm, &details.concat())?;
         }
         let request = v1::FinalizeUpgradeRequest { unverified_author: local_author() };
         let v1::FinalizeUpgradeResponse { from, to } = client

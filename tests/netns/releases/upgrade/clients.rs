@@ -47,14 +47,7 @@ fn assert_clients_work_alike(options: &Options) {
             let [first, second] = [writer, other].map(|ctl| ctl.run(&command));
             assert_eq!((first.code, first.out), (second.code, second.out), "{line}");
         }
-        for line in [
-            "status",
-            "events",
-            "vip status",
-            "top --once",
-            "node describe lvs-1",
-            "upgrade finalize",
-        ] {
+        for line in ["status", "events", "vip status", "top --once", "node describe lvs-1"] {
             run(line);
         }
         run(&format!("undrain {}", RS_1.0));

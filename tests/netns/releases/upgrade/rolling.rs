@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::OLDEST;
+use lvsmesh_core::version::{LEVEL, OLDEST};
 use lvsmesh_tests::cluster::NewClients;
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1, VIP};
@@ -104,6 +104,14 @@ fn a_fleet_is_upgraded_downgraded_and_upgraded_again_under_traffic() {
     upgrade.restart_all_with_release(Some(&previous_release()));
     stored.assert_kept(&upgrade);
     upgrade_with_the_leader_first(&mut upgrade);
+
+    let refused = ctl.run(&["upgrade", "finalize"]);
+    assert!(refused.code == 1 && refused.err.contains("--yes"), "{refused:?}");
+    assert_eq!(upgrade.cluster_version_at(LVS_1.0), OLDEST);
+    let _finalized = ctl.run(&["upgrade", "finalize", "--yes"]).expect_success();
+    eventually("the cluster version is raised", Duration::from_secs(30), || {
+        (upgrade.cluster_version_at(LVS_1.0) == LEVEL).then_some(())
+    });
 }
 
 /// The upgraded node leads while the others still run the previous release.

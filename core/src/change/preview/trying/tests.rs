@@ -114,6 +114,26 @@ fn changed_check_runs_on_all_servers_and_unchanged_check_on_new_ones() {
 }
 
 #[test]
+fn check_with_other_timers_is_not_tried() {
+    let case = Case::new(&checked(), |it| {
+        it.pools[0].checks[0].interval *= 2;
+        it.pools[0].checks[0].retries += 1;
+    });
+    assert!(case.assignments().is_empty());
+}
+
+#[test]
+fn pools_that_share_their_probes_count_once_against_the_limit() {
+    let case = Case::new(&checked(), |it| {
+        new_path(it);
+        for index in 0..MAX_QUERIES {
+            it.pools.push(Pool { name: format!("copy-{index}"), ..it.pools[0].clone() });
+        }
+    });
+    assert_eq!(case.checked_servers().len(), 2 * (MAX_QUERIES + 1));
+}
+
+#[test]
 fn check_that_all_servers_fail_is_an_outage() {
     let case = Case::new(&checked(), new_path);
     let outage = "service http has no real server that gets traffic; 192.0.2.3:80 fails its health check: 404";

@@ -33,10 +33,10 @@ fn sample_response(stale: bool) -> v1::GetResponse {
 fn get_output_round_trips_through_apply() {
     let expected = parse_document(DOCUMENT);
     for format in [Format::Table, Format::Yaml, Format::Json] {
-        let outcome = render_document(format, sample_response(false), Ok).unwrap();
+        let outcome = render_document(format, sample_response(false), false, Ok).unwrap();
         assert_eq!(parse_document(&outcome.stdout), expected, "{format:?}\n{}", outcome.stdout);
     }
-    let outcome = render_document(Format::Table, sample_response(false), Ok).unwrap();
+    let outcome = render_document(Format::Table, sample_response(false), false, Ok).unwrap();
     assert!(
         outcome.stdout.starts_with("# revision 7\nfleet:\n  name: blue\n"),
         "{}",
@@ -48,7 +48,7 @@ fn get_output_round_trips_through_apply() {
 
 #[test]
 fn json_format_reports_revision_and_stale_warning_on_stderr() {
-    let outcome = render_document(Format::Json, sample_response(true), Ok).unwrap();
+    let outcome = render_document(Format::Json, sample_response(true), false, Ok).unwrap();
     assert!(outcome.stdout.starts_with("{\n  \"fleet\": {"), "{}", outcome.stdout);
     assert_eq!(
         outcome.stderr,
@@ -59,9 +59,13 @@ fn json_format_reports_revision_and_stale_warning_on_stderr() {
 #[test]
 fn drain_messages_become_comments_and_cannot_inject_yaml() {
     let standing = vec!["192.168.3.3: drained by operator/ann: a\nfleet: {name: x}".to_owned()];
-    let outcome =
-        render_document(Format::Table, v1::GetResponse { standing, ..sample_response(false) }, Ok)
-            .unwrap();
+    let outcome = render_document(
+        Format::Table,
+        v1::GetResponse { standing, ..sample_response(false) },
+        false,
+        Ok,
+    )
+    .unwrap();
     let head = "# revision 7\n# 192.168.3.3: drained by operator/ann: a fleet: {name: x}\nfleet:\n";
     assert!(outcome.stdout.starts_with(head), "{}", outcome.stdout);
     assert_eq!(parse_document(&outcome.stdout), parse_document(DOCUMENT));
@@ -70,7 +74,7 @@ fn drain_messages_become_comments_and_cannot_inject_yaml() {
 #[test]
 fn get_prints_only_the_selected_section_or_object() {
     let print = |part: Part, name: Option<&str>| {
-        render_document(Format::Table, sample_response(false), |document| {
+        render_document(Format::Table, sample_response(false), false, |document| {
             part.select(document, name)
         })
     };

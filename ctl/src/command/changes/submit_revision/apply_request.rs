@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lvsmesh_core::change::outdated_file::FILE_REQUEST_PREFIX;
 use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 
@@ -9,6 +10,7 @@ use super::wait::WaitUntil;
 use crate::client::{Client, Retry};
 use crate::command::duration::parse_duration_with_days;
 use crate::error::{Exit, Failure};
+use crate::manifest::FileOrigin;
 
 /// Maximum length in bytes of a message that agents accept.
 pub(crate) const MAX_MESSAGE_LEN: usize = 1000;
@@ -27,23 +29,27 @@ pub(crate) struct ChangeOptions {
     #[arg(long)]
     pub(crate) dry_run: bool,
 
-    /// Do not prompt before a removal or an outage. There is no prompt without a terminal.
+    /// Consent to an outage or any other harm, and do not try the change first.
     #[arg(short, long)]
     pub(crate) yes: bool,
 
-    /// Exit with 1, and change nothing, if `lvsctl plan --try` would show an outage or the agent is too old to tell.
+    /// Exit with 1, and change nothing, if `lvsctl plan --try` would show an outage, even with --yes.
     #[arg(long)]
     pub(crate) refuse_outage: bool,
 
-    /// Set for `lvsctl rollback`, which is the remedy for an outage and so does not prompt about one.
+    /// Set for `lvsctl rollback`, which is the remedy for an outage and so is never held up.
     #[arg(skip)]
     pub(crate) is_rollback: bool,
+
+    /// Set if the change comes from a file.
+    #[arg(skip)]
+    pub(crate) file: Option<FileOrigin>,
 
     /// Roll back unless `lvsctl confirm` is run within this time, such as 5m. Rolls back early if a service or VIP goes down.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_days)]
     pub(crate) confirm_within: Option<Duration>,
 
-    /// Fail if more than this many VIP groups, services, pools and real servers would be removed. Default: 10 when prompting, otherwise no limit.
+    /// Fail if more than this many VIP groups, services, pools and real servers would be removed, even with --yes. Default: more than 10 need consent.
     #[arg(long, value_name = "N")]
     pub(crate) max_delete: Option<usize>,
 
@@ -59,6 +65,10 @@ pub(crate) struct ChangeOptions {
 impl ChangeOptions {
     pub(crate) fn validate(&self) -> Result<(), Failure> {
         check_message_len(&self.message)
+    }
+
+    pub(super) fn file_revision(&self) -> Option<u64> {
+        self.file?.revision
     }
 }
 
@@ -100,7 +110,11 @@ impl ChangeRequest {
         self,
         client: &Client,
     ) -> Result<(v1::ApplyResponse, Option<v1::Trial>), Failure> {
-        let (confirm_within, id) = (self.change_options.confirm_within, new_request_id());
+        let confirm_within = self.change_options.confirm_within;
+        let mut id = new_request_id();
+        if self.change_options.file.is_some() && !id.is_empty() {
+            id.insert_str(0, FILE_REQUEST_PREFIX);
+        }
         let request = v1::ApplyRequest {
             document: Some(v1::Document::from(&self.document)),
             expected_revision: self.expected_revision,

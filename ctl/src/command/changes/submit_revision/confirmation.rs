@@ -1,97 +1,144 @@
-//! The checks before a change is sent: `--max-delete`, `--refuse-outage`, and the prompts about removals and outages.
+//! The checks before a change is sent: `--max-delete`, `--refuse-outage`, and consent to whatever harm its plan shows.
 
-use lvsmesh_core::document;
-use lvsmesh_core::model::text;
+use lvsmesh_common::consent::can_ask;
+use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 
 use super::ChangeRequest;
-use super::removals::{DEFAULT_MAX_DELETE, RemovalCounts};
+use super::drain_before_removal::is_pending_only_for_its_drain;
+use super::removals::{MAX_UNASKED_REMOVALS, RemovalCounts};
 use crate::client::Client;
-use crate::command::changes::get::{DesiredState, fetch_revision, fetch_revision_to_change};
-use crate::command::prompt::{self, Answer};
+use crate::command::changes::get::{
+    DesiredState, call_history_fresh, fetch_revision, fetch_revision_to_change,
+};
+use crate::command::consent::{self, shortened};
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
 
-/// Maximum number of outages that a prompt or an error lists.
-const MAX_SHOWN_OUTAGES: usize = 20;
+/// Something that a change would do, and that needs consent.
+struct Harm {
+    /// Completes "this change would".
+    action: String,
+    details: Vec<String>,
+}
 
 impl ChangeRequest {
-    /// Fails unless the change may be sent. If the user has approved something, or an option has checked it, the change
-    /// is pinned to the revision that was compared. Returns the warnings that need not be repeated.
-    pub(super) async fn confirm(&mut self, client: &Client) -> Result<Vec<String>, Failure> {
-        let options = self.change_options.clone();
-        let may_prompt = !options.dry_run && !options.yes && prompt::is_interactive();
-        let mut known_warnings = Vec::new();
-        let mut removal_question = None;
-        if may_prompt || options.max_delete.is_some() {
-            let before = self.fetch_leaders_revision(client).await?;
-            let removals = RemovalCounts::between(&before.document, &self.document);
-            removals.check_limit(options.max_delete.unwrap_or(DEFAULT_MAX_DELETE))?;
-            if may_prompt {
-                known_warnings = document::advice(&before.document);
+    /// Fails unless the change may be sent. Returns the revision for which that was decided, if it matters. `base` is
+    /// the document of the expected revision, if the caller has it.
+    pub(super) async fn confirm(
+        &self,
+        client: &Client,
+        base: Option<&Document>,
+    ) -> Result<Option<u64>, Failure> {
+        let options = &self.change_options;
+        let needs_consent = !options.dry_run && !options.yes && !options.is_rollback;
+        let is_tried = needs_consent || options.refuse_outage;
+        let plan = async {
+            match options.is_rollback && !options.refuse_outage && !options.dry_run {
+                true => Ok(None),
+                false => self.plan(client, is_tried).await,
             }
-            if !removals.is_empty() || options.max_delete.is_some() {
-                self.expected_revision.get_or_insert(before.revision);
+        };
+        let removals = async {
+            match base {
+                _ if !needs_consent && options.max_delete.is_none() => Ok(None),
+                Some(base) => Ok(Some((None, RemovalCounts::between(base, &self.document)))),
+                None => self.fetch_leaders_revision(client).await.map(|it| {
+                    Some((Some(it.revision), RemovalCounts::between(&it.document, &self.document)))
+                }),
             }
-            if !removals.is_empty() {
-                let question = || {
-                    let changes = document::changes(&before.document, &self.document);
-                    removals.confirmation_prompt(&self.document.fleet.name, &changes)
-                };
-                removal_question = may_prompt.then(question);
-            }
-        }
+        };
+        let (plan, removals) = tokio::try_join!(plan, removals)?;
+        let (counted_revision, removals) = removals.unwrap_or_default();
+        let planned_revision = plan.as_ref().filter(|_| is_tried).map(|it| it.revision);
+        let plan = plan.unwrap_or_default();
 
-        let asks_about_outages = may_prompt && !options.is_rollback && prompt::is_in_foreground();
-        let is_guarded = options.dry_run || options.yes || options.refuse_outage;
-        if !asks_about_outages && !is_guarded && !options.is_rollback && prompt::is_watched() {
-            self.print_outages(client).await;
+        if let Some(limit) = options.max_delete {
+            removals.check_limit(limit)?;
         }
-        let plan = match asks_about_outages || options.refuse_outage {
-            true => self.predict_outages(client, true).await,
-            false => Ok(v1::PlanResponse::default()),
-        };
-        let plan = match options.refuse_outage {
-            true => plan?,
-            false => plan.or_else(continue_without_plan)?,
-        };
         if options.refuse_outage {
             refuse_outages(&plan)?;
-            self.expected_revision.get_or_insert(plan.revision);
         }
-        if !plan.unchanged {
-            for note in try_notes(&plan) {
-                print_stderr(&note);
+        self.print_notes(&plan);
+        if needs_consent {
+            self.require_consent(&self.harms(client, &plan, &removals).await?)?;
+        } else {
+            let undone = shortened("warning: this change undoes ", &plan.undone);
+            for line in shortened("OUTAGE: ", &plan.outages).into_iter().chain(undone) {
+                print_stderr(&line);
             }
         }
-
-        let outages: String =
-            shown_outages(&plan).iter().map(|it| format!("OUTAGE: {it}\n")).collect();
-        let answer = match removal_question {
-            Some(question) if prompt::ask_yes_no(&format!("{outages}{question}"))? => Answer::Yes,
-            Some(_) => Answer::No,
-            None if outages.is_empty() => return Ok(known_warnings),
-            None => {
-                let fleet = &self.document.fleet.name;
-                prompt::ask_or_continue(&format!(
-                    "{outages}This change causes an outage in fleet `{fleet}`."
-                ))?
-            }
-        };
-        match answer {
-            Answer::No => return Err(Failure::new(Exit::Failed, "nothing was changed")),
-            Answer::Yes => _ = self.expected_revision.get_or_insert(plan.revision),
-            Answer::Unattended => {}
-        }
-        Ok(known_warnings)
+        Ok(planned_revision.into_iter().chain(counted_revision).min())
     }
 
-    /// Shows the outages to a person who cannot be asked, as when the document is piped. The change itself reports
-    /// whatever makes the plan fail.
-    async fn print_outages(&self, client: &Client) {
-        let plan = self.predict_outages(client, false).await.or_else(continue_without_plan);
-        for outage in shown_outages(&plan.unwrap_or_default()) {
-            print_stderr(&format!("OUTAGE: {outage}"));
+    async fn harms(
+        &self,
+        client: &Client,
+        plan: &v1::PlanResponse,
+        removals: &RemovalCounts,
+    ) -> Result<Vec<Harm>, Failure> {
+        let options = &self.change_options;
+        let mut harms = Vec::new();
+        let mut add = |action: String, details| harms.push(Harm { action, details });
+        if !plan.outages.is_empty() {
+            add("cause an outage".to_owned(), shortened("OUTAGE: ", &plan.outages));
+        }
+        // A person is also asked about a few removals, which a script makes without an option.
+        let max_unasked = if can_ask() { 0 } else { MAX_UNASKED_REMOVALS };
+        if removals.total() > options.max_delete.unwrap_or(max_unasked) {
+            add(format!("remove {}", removals.describe()), shortened("", &plan.changes));
+        }
+        if let Some(base) = options.file_revision().filter(|_| !plan.undone.is_empty()) {
+            let mut details = shortened("it undoes ", &plan.undone);
+            details.push("to keep those changes, edit a new copy from `lvsctl get`".to_owned());
+            add(format!("undo changes since revision {base}, which the file is based on"), details);
+        }
+        if plan.confirms > 0 && options.confirm_within.is_none() {
+            let history = call_history_fresh(client, 1).await?;
+            if !history.revisions.iter().any(|it| is_pending_only_for_its_drain(&it.message)) {
+                let remedy = "run `lvsctl confirm` or `lvsctl rollback` first, or add --confirm-within to \
+                              leave both changes pending";
+                let action =
+                    format!("confirm revision {}, which awaits confirmation", plan.confirms);
+                add(action, vec![remedy.to_owned()]);
+            }
+        }
+        if plan.raised_cluster_version > 0 {
+            let level = plan.raised_cluster_version;
+            let details = vec![
+                "nodes cannot be downgraded afterwards; see `lvsctl upgrade status`".to_owned(),
+            ];
+            add(format!("raise the cluster version to {level}"), details);
+        }
+        Ok(harms)
+    }
+
+    fn require_consent(&self, harms: &[Harm]) -> Result<(), Failure> {
+        if harms.is_empty() {
+            return Ok(());
+        }
+        let actions: Vec<&str> = harms.iter().map(|it| it.action.as_str()).collect();
+        let details: Vec<String> = harms.iter().flat_map(|it| it.details.clone()).collect();
+        let fleet = &self.document.fleet.name;
+        let actions = actions.join(", and ");
+        consent::require(&format!("this change to fleet `{fleet}` would {actions}"), &details)
+    }
+
+    /// Prints what trying the change has shown besides outages, and what could not be checked.
+    fn print_notes(&self, plan: &v1::PlanResponse) {
+        let report = plan.tried.clone().unwrap_or_default();
+        let mut notes = shortened("tried: ", &report.results);
+        notes.extend(shortened("warning: ", &report.warnings));
+        let unknown_revision =
+            self.change_options.file_revision().filter(|_| plan.file_revision_unknown);
+        notes.extend(unknown_revision.map(|revision| {
+            format!(
+                "warning: the file is based on revision {revision}, which is not in the history, so it may undo \
+                 later changes"
+            )
+        }));
+        for note in notes.iter().filter(|_| !plan.unchanged) {
+            print_stderr(note);
         }
     }
 
@@ -113,78 +160,41 @@ impl ChangeRequest {
         }
     }
 
-    async fn predict_outages(
+    /// Returns `None` if the plan takes too long, and `--refuse-outage` does not insist on one.
+    async fn plan(
         &self,
         client: &Client,
         try_change: bool,
-    ) -> Result<v1::PlanResponse, Failure> {
+    ) -> Result<Option<v1::PlanResponse>, Failure> {
         let request = v1::PlanRequest {
             document: Some(v1::Document::from(&self.document)),
             expected_revision: self.expected_revision,
             clients_only: true,
             try_change,
             unverified_author: super::local_author(),
+            file_revision: self.change_options.file_revision(),
             ..v1::PlanRequest::default()
         };
         super::check_request_len(&request)?;
-        client.call(request, async |control, request| control.plan(request).await).await
+        match client.call(request, async |control, request| control.plan(request).await).await {
+            Err(failure)
+                if failure.exit_code == Exit::TimedOut && !self.change_options.refuse_outage =>
+            {
+                let reason = failure.message;
+                print_stderr(&format!("warning: the change was not checked for outages: {reason}"));
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
     }
-}
-
-/// A plan for a prompt is only advice. The change itself reports a real conflict.
-fn continue_without_plan(failure: Failure) -> Result<v1::PlanResponse, Failure> {
-    if !matches!(failure.exit_code, Exit::TimedOut | Exit::Conflict) {
-        return Err(failure);
-    }
-    print_stderr(&format!("warning: the change was not checked for outages: {}", failure.message));
-    Ok(v1::PlanResponse::default())
 }
 
 fn refuse_outages(plan: &v1::PlanResponse) -> Result<(), Failure> {
     if !plan.outages.is_empty() {
         let failure =
             Failure::new(Exit::Failed, "this change would cause an outage; nothing was changed");
-        return Err(Failure { details: shown_outages(plan), ..failure }
-            .with_hint("if that is intended, leave out --refuse-outage"));
+        return Err(Failure { details: shortened("", &plan.outages), ..failure }
+            .with_hint("if that is intended, replace --refuse-outage with --yes"));
     }
     Ok(())
-}
-
-/// Renders what trying the change has shown besides outages.
-fn try_notes(plan: &v1::PlanResponse) -> Vec<String> {
-    let Some(report) = &plan.tried else {
-        return Vec::new();
-    };
-    let results = report.results.iter().take(MAX_SHOWN_OUTAGES).map(|it| ("tried", it));
-    let warnings = report.warnings.iter().map(|it| ("warning", it));
-    results
-        .chain(warnings)
-        .map(|(label, line)| format!("{label}: {}", text::printable(line, &[])))
-        .collect()
-}
-
-fn shown_outages(plan: &v1::PlanResponse) -> Vec<String> {
-    let shown = plan.outages.iter().take(MAX_SHOWN_OUTAGES);
-    let mut lines: Vec<String> = shown.map(|line| text::printable(line, &[])).collect();
-    if plan.outages.len() > lines.len() {
-        lines.push(format!(
-            "and {} more; `lvsctl plan --try` lists all",
-            plan.outages.len() - lines.len()
-        ));
-    }
-    lines
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_slow_or_outdated_plan_is_skipped() {
-        let is_skipped = |exit| continue_without_plan(Failure::new(exit, "no plan")).is_ok();
-        assert_eq!(
-            [Exit::TimedOut, Exit::Conflict, Exit::Failed].map(is_skipped),
-            [true, true, false]
-        );
-    }
 }

@@ -35,6 +35,8 @@ const PENDING_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum confirmation window that a fleet accepts.
 const MAX_CONFIRM_WITHIN: Duration = Duration::from_secs(7 * 24 * 3600);
 
+const CONFIRM_WITHIN_SUFFIX: &str = ", with --confirm-within";
+
 /// The real servers to drain, and the intermediate document that drains them.
 #[derive(Debug, PartialEq)]
 struct DrainPlan {
@@ -69,7 +71,7 @@ pub(super) async fn drain_removed_real_servers(
         return Ok(None);
     };
     let count: usize = pools.iter().map(|pool| pool.real_servers.len()).sum();
-    let message = drain_message(count);
+    let message = drain_message(count, change.change_options.confirm_within.is_some());
     // Do not require confirmation if a pool is emptied on purpose, because the fleet would roll back at once when a
     // service has no real servers. With --confirm-within, both revisions await confirmation and are rolled back
     // together.
@@ -77,8 +79,12 @@ pub(super) async fn drain_removed_real_servers(
         || all_pools_keep_serving(&change.document, &pools);
     let confirm_within =
         needs_confirmation.then(|| (timeout + CONFIRM_MARGIN).min(MAX_CONFIRM_WITHIN));
-    let change_options =
-        ChangeOptions { message: message.clone(), confirm_within, ..ChangeOptions::default() };
+    let change_options = ChangeOptions {
+        message: message.clone(),
+        confirm_within,
+        file: change.change_options.file,
+        ..ChangeOptions::default()
+    };
     let drain_change = ChangeRequest {
         document: draining_document,
         expected_revision: Some(before.revision),
@@ -198,17 +204,23 @@ impl Drained {
     }
 }
 
-fn drain_message(real_server_count: usize) -> String {
+fn drain_message(real_server_count: usize, has_confirm_within: bool) -> String {
+    let suffix = if has_confirm_within { CONFIRM_WITHIN_SUFFIX } else { "" };
     match real_server_count {
-        1 => "draining 1 real server before its removal".to_owned(),
-        count => format!("draining {count} real servers before their removal"),
+        1 => format!("draining 1 real server before its removal{suffix}"),
+        count => format!("draining {count} real servers before their removal{suffix}"),
     }
 }
 
 /// Whether a revision with this history message is the intermediate step of a change with `--drain`.
 pub(crate) fn is_drain_revision(message: &str) -> bool {
+    is_pending_only_for_its_drain(message.trim_end_matches(CONFIRM_WITHIN_SUFFIX))
+}
+
+/// Like [`is_drain_revision`], unless the change has `--confirm-within`. Nobody needs consent to confirm such a revision.
+pub(super) fn is_pending_only_for_its_drain(message: &str) -> bool {
     let count = message.split(' ').nth(1).and_then(|word| word.parse().ok());
-    count.is_some_and(|count| message == drain_message(count))
+    count.is_some_and(|count| message == drain_message(count, false))
 }
 
 /// Plans the drain. Returns `None` if no pool that remains in use loses a real server.

@@ -1,14 +1,12 @@
 //! Tells whether an edit of single objects still stands after other revisions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use lvsmesh_core::change::outdated_file::children;
 use lvsmesh_core::document::{self, Value};
 use lvsmesh_core::model::Document;
 
 use crate::error::Failure;
-
-/// The keys that identify an entry of a list: an object's name, or a real server's address and port.
-const IDENTIFYING_KEYS: [&str; 3] = ["name", "address", "port"];
 
 /// Returns an edited copy of a document.
 pub(crate) type Edit<'a> = &'a dyn Fn(&Document) -> Result<Document, Failure>;
@@ -52,28 +50,6 @@ fn stands(before: &Value, after: &Value, latest: &Value) -> bool {
         let [before, after, latest] = [before, after, latest].map(|it| it.unwrap_or(&Value::Null));
         stands(before, after, latest)
     })
-}
-
-/// Returns the entries of a map or of a list of objects. Returns `None` for a value that is only compared whole.
-fn children(value: &Value) -> Option<BTreeMap<String, &Value>> {
-    match value {
-        Value::Null => Some(BTreeMap::new()),
-        Value::Map(entries) => Some(entries.iter().map(|(key, it)| (key.clone(), it)).collect()),
-        Value::List(items) => {
-            let objects: BTreeMap<_, _> =
-                items.iter().filter_map(|it| Some((identity(it)?, it))).collect();
-            (objects.len() == items.len()).then_some(objects)
-        }
-        Value::Bool(_) | Value::Integer(_) | Value::Float(_) | Value::Text(_) => None,
-    }
-}
-
-fn identity(object: &Value) -> Option<String> {
-    let fields = children(object)?;
-    match IDENTIFYING_KEYS.map(|key| fields.get(key)) {
-        [Some(name), ..] => Some(format!("{name:?}")),
-        [None, address, port] => Some(format!("{:?} {port:?}", address?)),
-    }
 }
 
 #[cfg(test)]

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::model::{Document, Pool, PoolSource, text};
+use lvsmesh_core::model::{Document, Pool, PoolSource};
 
 use crate::error::{Exit, Failure};
 
-/// Default of `--max-delete` when prompting. Removing more objects at once usually indicates a wrong file.
-pub(super) const DEFAULT_MAX_DELETE: usize = 10;
+/// Removing more objects at once usually indicates a wrong file.
+pub(super) const MAX_UNASKED_REMOVALS: usize = 10;
 
 /// The number of removed objects of each kind.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RemovalCounts([(&'static str, usize); 4]);
 
 impl RemovalCounts {
@@ -23,12 +23,8 @@ impl RemovalCounts {
         ])
     }
 
-    fn total(&self) -> usize {
+    pub(super) fn total(&self) -> usize {
         self.0.iter().map(|(_, count)| count).sum()
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.total() == 0
     }
 
     /// Fails if more than `limit` objects are removed.
@@ -46,7 +42,7 @@ impl RemovalCounts {
     }
 
     /// Describes the removals, such as `2 services, 1 pool and 3 real servers`.
-    fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let nonzero = self.0.iter().filter(|(_, count)| *count > 0);
         let parts: Vec<String> = nonzero
             .map(|(noun, count)| format!("{count} {noun}{}", if *count == 1 { "" } else { "s" }))
@@ -56,12 +52,6 @@ impl RemovalCounts {
             [one] => one.clone(),
             [others @ .., last] => format!("{} and {last}", others.join(", ")),
         }
-    }
-
-    pub(super) fn confirmation_prompt(&self, fleet: &str, changes: &[String]) -> String {
-        let lines: String =
-            changes.iter().map(|line| format!("  {}\n", text::printable(line, &[]))).collect();
-        format!("{lines}This removes {} from fleet `{fleet}`. Continue? [y/N] ", self.describe())
     }
 }
 
@@ -88,13 +78,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn question_prints_no_escape_sequence_of_the_document() {
-        let counts = RemovalCounts::between(&Document::default(), &Document::default());
-        let question = counts.confirmation_prompt("lab", &["pools/p: /a\x1b[2Jb".to_owned()]);
-        assert!(question.contains("pools/p") && !question.contains('\x1b'), "{question:?}");
-    }
-
-    #[test]
     fn removed_objects_are_counted_and_rejected_above_the_limit() {
         let real = |last| RealServer::new([192, 0, 2, last].into(), 80, 1);
         let document = |services: &[&str], real_servers: &[u8]| Document {
@@ -104,7 +87,7 @@ mod tests {
         };
         let before = document(&["a", "b", "c"], &[1, 2]);
         let removals = |after: &Document| RemovalCounts::between(&before, after);
-        assert!(removals(&document(&["a", "b", "c", "d"], &[1, 2, 3])).is_empty());
+        assert_eq!(removals(&document(&["a", "b", "c", "d"], &[1, 2, 3])).total(), 0);
         let partial = removals(&document(&["a"], &[2]));
         assert_eq!(partial.describe(), "2 services and 1 real server");
         assert!(partial.check_limit(3).is_ok());
@@ -116,9 +99,6 @@ mod tests {
         assert_eq!(failure.hint.unwrap(), "if that is intended, use --max-delete 3");
         let all =
             RemovalCounts([("VIP group", 1), ("service", 2), ("pool", 1), ("real server", 0)]);
-        assert_eq!(
-            all.confirmation_prompt("blue", &["services/b: removed".to_owned()]),
-            "  services/b: removed\nThis removes 1 VIP group, 2 services and 1 pool from fleet `blue`. Continue? [y/N] "
-        );
+        assert_eq!(all.describe(), "1 VIP group, 2 services and 1 pool");
     }
 }

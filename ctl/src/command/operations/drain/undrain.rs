@@ -74,6 +74,7 @@ impl Undrain {
             for_reboot,
             service: filter.service.clone(),
             if_healthy: self.wait,
+            refuse_outage: false,
         };
         let response = match &waiter {
             Some(waiter) => waiter.undrain_when_healthy(&client, &request).await?,

@@ -41,7 +41,8 @@
     lvsmesh_guarded: "{{ lvsmesh_verify | bool and not ansible_check_mode and lvsmesh_fleet_status.revision > 0 }}"
   ansible.builtin.command:
     cmd: >-
-      lvsctl apply -f - -o json {{ '--dry-run' if ansible_check_mode else '--yes' }}
+      lvsctl apply -f - -o json {{ '--dry-run' if ansible_check_mode else '' }}
+      {{ '--yes' if lvsmesh_allow_harmful_change | bool else '' }}
       {{ '--confirm-within ' ~ lvsmesh_confirm_within | quote if lvsmesh_guarded else '' }}
     # Before ansible-core 2.19, text that looks like JSON is parsed unless the last filter is `string`.
     stdin: >-
