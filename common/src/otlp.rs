@@ -12,6 +12,7 @@
 //!   process would wait at its exit, or lose the last batches without another attempt.
 
 mod backlog;
+mod clear_text;
 mod client;
 mod endpoint;
 mod environment;

@@ -34,6 +34,7 @@ pub mod notify;
 pub mod packet;
 pub mod pki;
 pub mod routed_vips;
+pub mod script_output;
 pub mod service_registration;
 pub mod state;
 pub mod stored_text;

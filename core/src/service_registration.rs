@@ -12,6 +12,7 @@ use std::str::FromStr;
 use crate::health::service_health::{Facts, Level, Reason, Verdict};
 use crate::kernel_target::{ServiceView, explain};
 use crate::model::{Listen, Marking, Protocol, Publication, Registry, Service};
+use crate::script_output::without_script_output;
 use crate::state::State;
 
 /// A registry entry: one service on one of its addresses.
@@ -129,7 +130,7 @@ fn health_from_verdict(verdict: &Verdict) -> Health {
         .find(|it| {
             !is_minor(it) && !matches!(it, Reason::Path(_) | Reason::RealServersSuspect { .. })
         })
-        .map_or(Health::Passing, |it| Health::Warning(it.to_string()))
+        .map_or(Health::Passing, |it| Health::Warning(without_script_output(&it.to_string())))
 }
 
 /// The leader's record of the fleet's entries in one registry, with each entry's published health. The health is `None`

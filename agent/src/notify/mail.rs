@@ -10,6 +10,7 @@ use lettre::transport::smtp::commands::{Data, Mail as Sender, Rcpt};
 use lettre::transport::smtp::extension::ClientId;
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::{Mail, MailTls};
+use lvsmesh_core::script_output::without_script_output;
 use tokio::time::timeout;
 
 use super::message::Message;
@@ -61,13 +62,17 @@ fn build_email(mail: &Mail, message: &Message) -> Result<lettre::Message, String
         let address: Address = address.parse().map_err(|error| format!("{address}: {error}"))?;
         Ok::<_, String>(Mailbox::new(None, address))
     };
+    let shown = |text: &str| match mail.tls {
+        MailTls::None => without_script_output(text),
+        MailTls::Starttls | MailTls::Tls => text.to_owned(),
+    };
     let from = mailbox(&mail.from)?;
     let id = format!("<{}@{}>", message.id, from.email.domain());
     let mut builder: MessageBuilder = lettre::Message::builder()
         .message_id(Some(id))
         .date(message.last_event_at)
         .from(from)
-        .subject(&message.mail_text.subject)
+        .subject(shown(&message.mail_text.subject))
         // Suppresses automatic replies (RFC 3834).
         .raw_header(HeaderValue::new(
             HeaderName::new_from_ascii_str("Auto-Submitted"),
@@ -77,7 +82,7 @@ fn build_email(mail: &Mail, message: &Message) -> Result<lettre::Message, String
     for to in &mail.to {
         builder = builder.to(mailbox(to)?);
     }
-    builder.body(message.mail_text.text.clone()).map_err(|error| chain(&error))
+    builder.body(shown(&message.mail_text.text)).map_err(|error| chain(&error))
 }
 
 /// Connects to the SMTP server, with TLS and authentication if configured.
@@ -131,10 +136,46 @@ fn find_fqdn<'a>(name: &str, hosts: &'a str) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use lvsmesh_core::notify::mail_text::MailText;
+
+    use super::*;
+
+    #[test]
+    fn output_of_a_script_is_mailed_only_with_tls() {
+        let text = "`db`: exit status: 1: hunter2".to_owned();
+        let message = Message {
+            id: "lab.1".into(),
+            fleet: "lab".into(),
+            mail_text: MailText { subject: text.clone(), text },
+            events: Vec::new(),
+            last_event_at: UNIX_EPOCH,
+        };
+        for (tls, count) in [(MailTls::None, 0), (MailTls::Starttls, 2), (MailTls::Tls, 2)] {
+            let mail = Mail {
+                to: vec!["ops@example.org".into()],
+                from: "lvs@example.org".into(),
+                server: "mail.example.org".into(),
+                port: None,
+                tls,
+                verify: true,
+                user: None,
+                password_file: None,
+                helo: None,
+                timeout: Duration::from_secs(1),
+            };
+            let email =
+                String::from_utf8(build_email(&mail, &message).unwrap().formatted()).unwrap();
+            assert_eq!(email.matches("exit status: 1").count(), 2, "{email}");
+            assert_eq!(email.matches("hunter2").count(), count, "{email}");
+        }
+    }
+
     #[test]
     fn fqdn_is_found_in_hosts_file() {
         let hosts = "127.0.0.1 localhost # lb1.old.test\n127.0.1.1\tlb1.example.org lb1\n";
-        assert_eq!(super::find_fqdn("lb1", hosts), Some("lb1.example.org"));
-        assert_eq!(super::find_fqdn("lb", hosts), None);
+        assert_eq!(find_fqdn("lb1", hosts), Some("lb1.example.org"));
+        assert_eq!(find_fqdn("lb", hosts), None);
     }
 }

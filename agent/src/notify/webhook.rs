@@ -8,6 +8,7 @@ use std::time::Duration;
 use http::StatusCode;
 use lvsmesh_core::document::is_url;
 use lvsmesh_core::model::{Secret, Webhook, WebhookFormat, WebhookUrl};
+use lvsmesh_core::script_output::without_script_output;
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -55,10 +56,23 @@ pub(super) async fn post(
             })?
         }
     };
+    let mut body = body.clone();
+    if !url.expose().starts_with("https:") {
+        remove_script_output(&mut body);
+    }
     let request = Request::load(url, token_file.as_deref(), (tls, *verify), secrets).await?;
     let body_limit: usize = if *format == WebhookFormat::Dingtalk { 4096 } else { 0 };
     let response = timeout(REQUEST_TIMEOUT, request.post(body.to_string()).fetch(body_limit)).await;
     classify_response(&response.map_err(|_| format!("no response within {REQUEST_TIMEOUT:?}"))??)
+}
+
+fn remove_script_output(body: &mut Value) {
+    match body {
+        Value::String(text) => *text = without_script_output(text),
+        Value::Array(items) => items.iter_mut().for_each(remove_script_output),
+        Value::Object(fields) => fields.values_mut().for_each(remove_script_output),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
 }
 
 /// Classifies a response. `Rejected` is for errors caused by the message itself. Other 4xx errors are retried, because

@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use lvsmesh_common::scripts::PATH;
+use lvsmesh_core::script_output::describe_exit;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
@@ -109,9 +110,8 @@ async fn wait_with_output(child: &mut Child, mut pipes: Pipes) -> io::Result<End
         }
     }?;
     pipes.keep_draining_on_drop = true;
-    let lines = [status.to_string(), first_line(&out), first_line(&err)];
-    let lines: Vec<String> = lines.into_iter().filter(|line| !line.is_empty()).collect();
-    Ok(Ended { code: status.code(), report: lines.join(": ") })
+    let report = describe_exit(&status.to_string(), &[&first_line(&out), &first_line(&err)]);
+    Ok(Ended { code: status.code(), report })
 }
 
 /// Reads to EOF, so that the program does not block, and keeps the first bytes in `kept`. Sets `pipe` to `None` at EOF.

@@ -82,6 +82,7 @@ pub(super) struct Client {
     headers: HeaderMap,
     timeout: Duration,
     uses_gzip: bool,
+    pub(super) uses_tls: bool,
 }
 
 #[derive(Debug)]
@@ -108,6 +109,7 @@ impl Client {
         if !endpoint.http && !url.contains("://") {
             url.insert_str(0, if environment.is_insecure(signal) { "http://" } else { "https://" });
         }
+        let uses_tls = url.starts_with("https:");
         let tls = Tls::load_from_env(&url, signal, |name| environment.get(name))?;
         let (mut headers, uses_gzip) = (environment.headers(signal), environment.uses_gzip(signal));
         let protocol = if endpoint.http {
@@ -125,7 +127,7 @@ impl Client {
             let method = PathAndQuery::from_static(grpc_method(signal));
             Protocol::Grpc(Box::new(GrpcConnection { endpoint, method, channel: None }))
         };
-        Ok(Self { protocol, headers, timeout: environment.timeout(signal), uses_gzip })
+        Ok(Self { protocol, headers, timeout: environment.timeout(signal), uses_gzip, uses_tls })
     }
 
     /// Whether a body must have passed [`gzip`]. tonic compresses gRPC messages itself.

@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::backlog::{Backlog, Problem};
+use super::clear_text::{redact_logs, redact_spans};
 use super::client::{Client, gzip};
 use super::{Endpoint, Environment, Signal};
 
@@ -80,13 +81,14 @@ impl Exports {
     fn start(&mut self, endpoint: &Endpoint, signal: Signal) -> Result<Exporter, SetupError> {
         self.environment.check_sdk_disabled();
         let client = Client::new(endpoint, signal, &mut self.environment)?;
-        let compresses = client.needs_compressed_body();
+        let (compresses, uses_tls) = (client.needs_compressed_body(), client.uses_tls);
         let (backlog, task) =
             Backlog::new(signal, client, self.is_closing.subscribe(), self.report);
         self.tasks.spawn(task);
         Ok(Exporter {
             backlog,
             compresses,
+            uses_tls,
             queued: Arc::default(),
             resource: ResourceAttributesWithSchema::default(),
             temporality: Temporality::default(),
@@ -106,6 +108,7 @@ impl Exports {
 struct Exporter {
     backlog: Backlog,
     compresses: bool,
+    uses_tls: bool,
     /// The number of items in the [`CountingQueue`].
     queued: Arc<AtomicUsize>,
     resource: ResourceAttributesWithSchema,
@@ -127,7 +130,10 @@ impl SpanExporter for Exporter {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let items = batch.len();
         self.queued.fetch_sub(items, Ordering::Relaxed);
-        let resource_spans = group_spans_by_resource_and_scope(batch, &self.resource);
+        let mut resource_spans = group_spans_by_resource_and_scope(batch, &self.resource);
+        if !self.uses_tls {
+            redact_spans(&mut resource_spans);
+        }
         self.push(&ExportTraceServiceRequest { resource_spans }, items)
     }
 
@@ -140,7 +146,10 @@ impl LogExporter for Exporter {
     async fn export(&self, batch: LogBatch<'_>) -> OTelSdkResult {
         let items = batch.iter().count();
         self.queued.fetch_sub(items, Ordering::Relaxed);
-        let resource_logs = group_logs_by_resource_and_scope(&batch, &self.resource);
+        let mut resource_logs = group_logs_by_resource_and_scope(&batch, &self.resource);
+        if !self.uses_tls {
+            redact_logs(&mut resource_logs);
+        }
         self.push(&ExportLogsServiceRequest { resource_logs }, items)
     }
 

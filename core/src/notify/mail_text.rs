@@ -11,6 +11,7 @@ use crate::health::service_health::{Facts, Holding, Level, Reason};
 use crate::kernel_target::{ServiceView, explain};
 use crate::model::SetName;
 use crate::model::text;
+use crate::script_output::without_script_output;
 use crate::state::State;
 
 /// Maximum number of items in the subject.
@@ -363,6 +364,10 @@ fn format_events(events: &[&Event]) -> String {
 fn strip_server_address<'a>(reason: &'a str, real_server: &str) -> &'a str {
     let address = real_server.parse::<SocketAddr>().map(|at| at.ip().to_string());
     let Ok(address) = address else { return reason };
+    // A script's output can only be removed later if the status before it remains.
+    if without_script_output(reason) != reason {
+        return reason;
+    }
     let Some((_, rest)) = reason.split_once(&address) else { return reason };
     // Skip the port.
     rest.split_once(' ').map_or(reason, |(_, rest)| rest)
@@ -558,5 +563,11 @@ mod tests {
 
         Run `lvsctl status` for details.
         ");
+    }
+
+    #[test]
+    fn server_address_in_the_output_of_a_script_is_not_stripped() {
+        let reason = "`db`: exit status: 1: 192.0.2.3 refuses hunter2";
+        assert_eq!(strip_server_address(reason, "192.0.2.3:80"), reason);
     }
 }

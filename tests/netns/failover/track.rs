@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use lvsmesh_tests::document::{Document, LVS_1, LVS_2};
+use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2};
+use lvsmesh_tests::fleet::{Options, reference_lab};
+use lvsmesh_tests::peers::OtlpReceiver;
 use lvsmesh_tests::{Fleet, timing};
 
 #[test]
@@ -63,4 +65,30 @@ fn failing_tracked_command_moves_the_vips_unless_it_fails_everywhere() {
     });
     fleet.kill(LVS_1.0);
     fleet.wait_until_held_by(LVS_2.0);
+}
+
+#[test]
+fn output_of_a_tracked_command_reaches_the_status_but_no_receiver_without_tls() {
+    let lab = reference_lab();
+    let receiver = OtlpReceiver::start(&lab, lab.node(CLIENT.0));
+    let otlp_endpoint = Some(receiver.grpc_endpoint.clone());
+    let mut fleet = Fleet::start_on(lab, &Options { otlp_endpoint, ..Options::default() });
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
+    fleet.agent(LVS_2.0).append_config(
+        "[track]\nuser = 'root'\ncommands.db = ['/bin/sh', '-c', 'echo hunter2; exit 1']\n",
+    );
+    fleet.agent_mut(LVS_2.0).restart();
+
+    timing::eventually("the status has the output", Duration::from_secs(20), || {
+        let status = fleet.ctl_via(LVS_1.0).run(&["status"]);
+        (status.code == 3 && status.out.contains("exit status: 1: hunter2")).then_some(())
+    });
+    let exported = timing::eventually("the failure is exported", Duration::from_secs(30), || {
+        let logs = receiver.logs().into_iter().map(|it| (it.message, it.attributes));
+        let spans = receiver.spans().into_iter().map(|it| (it.name, it.attributes));
+        let exported = format!("{:?}", Vec::from_iter(logs.chain(spans)));
+        exported.contains("`db`: exit status: 1").then_some(exported)
+    });
+    assert!(!exported.contains("hunter2"), "{exported}");
 }

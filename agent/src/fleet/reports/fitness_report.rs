@@ -12,6 +12,7 @@ use lvsmesh_core::failover::{Hold, NodeView};
 use lvsmesh_core::health::probes::HealthView;
 use lvsmesh_core::lease::wire::fleet_hash;
 use lvsmesh_core::model::{Document, NodeId};
+use lvsmesh_core::script_output::without_script_output;
 use lvsmesh_proto::internal::v1::{FitnessReport, Links, Opinion, Senders};
 
 pub(crate) use self::inquiry::decode_inquiry;
@@ -34,8 +35,9 @@ const FLAG_MEMBERS_ANSWER: u8 = 32;
 const FLAG_MEMBERS_SILENT: u8 = 64;
 const FLAG_HAS_CLIENTS: u8 = 128;
 
+/// Returns what a datagram, which is not encrypted, says of `reason`.
 fn truncate_reason(reason: &str) -> String {
-    reason
+    without_script_output(reason)
         .char_indices()
         .take_while(|(offset, _)| *offset < MAX_REASON_LEN)
         .map(|(_, it)| it)

@@ -238,3 +238,19 @@ fn dingtalk_gets_fewer_than_twenty_messages_a_minute() {
     };
     assert!(Target::Webhook(hook).batch_timing().apart > Duration::from_secs(3));
 }
+
+#[tokio::test]
+async fn webhook_without_tls_gets_no_output_of_a_script() {
+    let (url, posts) = start_webhook_server().await;
+    let hook = Webhook {
+        url: WebhookUrl::Inline(format!("{url}/open")),
+        token_file: None,
+        verify: true,
+        format: WebhookFormat::Json,
+        tls: TlsFiles::default(),
+    };
+    let body = |reason: &str| serde_json::json!({ "events": [{ "reason": reason }] });
+    let secrets = Secrets::below(std::path::Path::new("/none"));
+    webhook::post(&secrets, &hook, &body("`db`: exit status: 1: hunter2")).await.unwrap();
+    assert_eq!(posts.lock().unwrap()[0].2, body("`db`: exit status: 1"));
+}

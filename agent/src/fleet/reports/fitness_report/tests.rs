@@ -91,6 +91,21 @@ fn report_round_trips_unless_vip_groups_differ() {
 }
 
 #[test]
+fn report_has_no_output_of_a_script() {
+    let sets = [(set_name(0), failing_set("`db`: exit status: 2: hunter2"))].into();
+    let node = NodeView { sets, ..node_with_faults("`proxy`: exit status: 1: hunter2") };
+    let report = encode(NodeId(1), 1, &node, &document(2, 1));
+    assert!(!String::from_utf8_lossy(&report.encode_to_vec()).contains("hunter2"), "{report:?}");
+    let sets = [(set_name(0), failing_set("`db`: exit status: 2"))].into();
+    let expected = NodeView { sets, ..node_with_faults("`proxy`: exit status: 1") };
+    let decoded = decode(&report, &document(2, 1), &Fitness::default());
+    assert_eq!(
+        (decoded.fitness.programs, decoded.sets),
+        (expected.fitness.programs, expected.sets)
+    );
+}
+
+#[test]
 fn named_sets_round_trip_even_if_the_revisions_differ() {
     let node = NodeView { sets: varied_sets("").collect(), ..node_with_faults("proxy") };
     let report = encode(NodeId(1), 1, &node, &document(12, 10));
