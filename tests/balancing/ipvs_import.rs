@@ -44,6 +44,7 @@ fn imported_table(arguments: &[&str], down: &[&str]) -> Table {
     let output = Command::new(binary_path("lvsctl"))
         .args(["import", "-o", "json"])
         .args(arguments)
+        .arg("--no-strict")
         .output()
         .expect("lvsctl starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -115,6 +115,7 @@ fn running_instance_with_three_vips_is_imported_and_taken_over() {
     let imported = fleet.ctl.run(&[
         "import",
         "keepalived",
+        "--no-strict",
         "--fleet",
         FLEET,
         "--node",

@@ -63,7 +63,13 @@ impl Pair {
     /// Imports both configurations, and applies the document.
     pub fn import(&self) {
         let mut command = Command::new(binary_path("lvsctl"));
-        command.args(["import", "keepalived", "--fleet", Options::default().fleet_name]);
+        command.args([
+            "import",
+            "keepalived",
+            "--no-strict",
+            "--fleet",
+            Options::default().fleet_name,
+        ]);
         for (name, config) in [LVS_1.0, LVS_2.0].into_iter().zip(&self.configs) {
             let file = self.fleet.lab.directory(name).join("imported.conf");
             std::fs::write(&file, config).expect("the lab's directory is writable");

@@ -3,3 +3,4 @@
 pub(crate) mod export;
 pub(crate) mod import;
 pub(crate) mod snmp;
+mod strictness;

@@ -13,7 +13,8 @@ const SERVICE: &str = "virtual_server 192.0.2.1 80 {\n lb_kind DR\n protocol TCP
 async fn lost_service_fails_the_import_and_the_rest_is_printed() {
     let (_directory, path) =
         write_temp_file(&(INSTANCE.to_owned() + &SERVICE.replacen(" {", "", 1)));
-    let imported = run_lvsctl(&["import", "keepalived", "--report", "/dev/null", &path]).await;
+    let imported =
+        run_lvsctl(&["import", "keepalived", "--no-strict", "--report", "/dev/null", &path]).await;
     assert_eq!(imported.code, 1, "{}", imported.stderr);
     assert!(imported.stdout.contains("192.0.2.1"), "{}", imported.stdout);
     assert!(
@@ -56,7 +57,8 @@ async fn ldirectord_file_is_recognized_by_both_importers() {
     let (_directory, path) =
         write_temp_file("quiescent=no\nvirtual = 192.0.2.1:443\n\treal=192.0.2.3:443 masq\n");
     for format in ["keepalived", "ipvsadm"] {
-        let refused = run_lvsctl(&["import", format, "--vip-interface", "eth0", &path]).await;
+        let refused =
+            run_lvsctl(&["import", format, "--no-strict", "--vip-interface", "eth0", &path]).await;
         assert_eq!((refused.code, refused.stdout.as_str()), (1, ""), "{}", refused.stderr);
         for expected in ["an ldirectord configuration", "`lvsctl import kernel`", "are lost"] {
             assert!(refused.stderr.contains(expected), "{}", refused.stderr);
@@ -69,7 +71,7 @@ async fn bindto_without_an_output_directory_gets_a_hint() {
     let service = SERVICE.replace(".3 80 {\n", ".3 80 {\n TCP_CHECK {\n bindto 192.0.2.11\n }\n");
     let (_directory, path) = write_temp_file(&(INSTANCE.to_owned() + &service));
     let imported = run_lvsctl(&["import", "keepalived", &path]).await;
-    assert_eq!(imported.code, 0, "{}", imported.stderr);
+    assert_eq!(imported.code, 3, "{}", imported.stderr);
     assert!(imported.stderr.contains("`bindto` need an `agent.toml`"), "{}", imported.stderr);
 }
 
@@ -135,5 +137,57 @@ async fn label_that_keepalived_cannot_read_is_exported_as_a_note() {
         let output = exported.stdout + &exported.stderr;
         assert_eq!(output.contains("/32 label"), is_kept, "{output}");
         assert_eq!(output.contains("keepalived cannot read it"), !is_kept, "{output}");
+    }
+}
+
+#[tokio::test]
+async fn import_fails_if_tracking_is_written_nowhere_and_still_prints_the_document() {
+    let (_directory, path) = write_temp_file(&tracking_conf("/nowhere/check"));
+    let import = async |options: &[&str]| {
+        run_lvsctl(&[&["import", "keepalived", path.as_str()][..], options].concat()).await
+    };
+    let accepted = import(&["--no-strict"]).await;
+    assert_eq!(accepted.code, 0, "{}", accepted.stderr);
+    for options in [&[][..], &["--strict"], &["--no-strict", "--strict"]] {
+        let failed = import(options).await;
+        assert_eq!((failed.code, &failed.stdout), (3, &accepted.stdout), "{}", failed.stderr);
+        for expected in ["--out DIR", "add --no-strict"] {
+            assert!(failed.stderr.contains(expected), "{}", failed.stderr);
+        }
+    }
+    assert_eq!(import(&["--out", &format!("{path}.out")]).await.code, 0);
+}
+
+#[tokio::test]
+async fn inexact_import_fails_and_still_writes_its_files() {
+    let (directory, path) =
+        write_temp_file(&INSTANCE.replace(" interface", " frob {\n }\n interface"));
+    let out = directory.path().join("out");
+    let imported =
+        run_lvsctl(&["import", "keepalived", "--out", out.to_str().unwrap(), &path]).await;
+    assert_eq!(imported.code, 3, "{}", imported.stderr);
+    assert!(out.join("imported.yaml").exists() && out.join("report.txt").exists());
+}
+
+#[tokio::test]
+async fn export_fails_if_it_omits_a_service_and_still_prints_the_rest() {
+    let (_directory, path) = write_temp_file(
+        "fleet: { name: blue }
+vips: [{ name: web, interface: eth0, addresses: [192.0.2.1], vrrp: { vrid: 7 }, trial: true }]
+pools:
+  - { name: listed, real_servers: [{ address: 192.0.2.3, port: 80 }] }
+  - { name: found, discovery: { consul: { service: shop } } }
+services:
+  - { name: http, vip: web, port: 80, pool: listed }
+  - { name: shop, vip: web, port: 81, pool: found }
+",
+    );
+    for format in ["keepalived", "ipvsadm"] {
+        let accepted = run_lvsctl(&["export", format, "--no-strict", "--file", &path]).await;
+        assert_eq!(accepted.code, 0, "{}", accepted.stderr);
+        assert!(accepted.stdout.contains("192.0.2.3"), "{}", accepted.stdout);
+        let failed = run_lvsctl(&["export", format, "--file", &path]).await;
+        assert_eq!((failed.code, failed.stdout), (3, accepted.stdout), "{}", failed.stderr);
+        assert!(failed.stderr.contains("these services: shop\n"), "{}", failed.stderr);
     }
 }

@@ -554,12 +554,14 @@ async fn import_and_export_of_files_work_without_agent() {
     let report = directory.path().join("report.json");
     let report = report.to_str().unwrap();
 
-    let imported = run_lvsctl(&["import", "keepalived", "--fleet", "blue", &path]).await;
+    let imported =
+        run_lvsctl(&["import", "keepalived", "--no-strict", "--fleet", "blue", &path]).await;
     assert_eq!(imported.code, 0, "{}", imported.stderr);
     assert!(imported.stdout.contains("- \"192.0.2.1\""), "{}", imported.stdout);
     assert!(imported.stderr.contains("lvs.yaml:7  unknown"), "{}", imported.stderr);
     let strict = run_lvsctl(&["import", "keepalived", "--strict", "--report", report, &path]).await;
-    assert_eq!((strict.code, strict.stderr.as_str()), (3, ""));
+    assert_eq!(strict.code, 3, "{}", strict.stderr);
+    assert!(strict.stderr.starts_with("error: the import is inexact"), "{}", strict.stderr);
     assert!(std::fs::read_to_string(report).unwrap().contains(r#""fate": "unknown""#));
 
     let document = write_file(directory.path(), "document.yaml", &imported.stdout);
@@ -572,7 +574,7 @@ async fn import_and_export_of_files_work_without_agent() {
     let servers = "virtual_server 192.0.2.9 80 {\n real_server 192.0.2.3 80 {\n }\n}\n";
     let servers = write_file(directory.path(), "servers.conf", servers);
     let servers = servers.to_str().unwrap();
-    let empty = run_lvsctl(&["import", "keepalived", servers]).await;
+    let empty = run_lvsctl(&["import", "keepalived", "--no-strict", servers]).await;
     assert_eq!((empty.code, empty.stdout.as_str()), (1, ""), "{}", empty.stderr);
     assert!(
         empty.stderr.contains("error: the input contains nothing that can be imported"),

@@ -5,8 +5,10 @@ use std::net::SocketAddr;
 
 use lvsmesh_core::command::{Apply, Candidate, Command};
 use lvsmesh_core::kernel_diff::Table;
-use lvsmesh_core::kernel_target::plan_node;
-use lvsmesh_core::model::{Document, Listen, NewServers, NodeId, PoolSource, Role, SetName};
+use lvsmesh_core::kernel_target::{plan_node, service_keys};
+use lvsmesh_core::model::{
+    Document, Listen, NewServers, NodeId, PoolSource, Role, Service, SetName,
+};
 use lvsmesh_core::state::State;
 
 use super::Exported;
@@ -39,10 +41,21 @@ pub fn export(document: &Document) -> Exported {
     }));
     notes.extend(document.services.iter().filter(|it| it.source_nat).map(source_nat_note));
     notes.extend(notrack_note(document));
-    let Saved { text, unsaid, refused } = save(&to_list_response(&table(document)), false);
+    let table = table(document);
+    let Saved { text, unsaid, refused } = save(&to_list_response(&table), false);
     notes.extend(unsaid);
     notes.extend(refused.iter().map(|reason| format!("`ipvsadm -R` would fail at {reason}")));
-    Exported { text, notes }
+    let omitted = document.services.iter().filter(|service| !is_served(document, service, &table));
+    Exported { text, notes, omitted_services: omitted.map(|it| it.name.clone()).collect() }
+}
+
+/// Whether `table` has `service` with its real servers.
+fn is_served(document: &Document, service: &Service, table: &Table) -> bool {
+    let Some((vip, pool)) = document.vip(&service.vip).zip(document.pool(&service.pool)) else {
+        return false;
+    };
+    !matches!(pool.source, PoolSource::Discovery(_))
+        && service_keys(service, vip).iter().all(|key| table.contains_key(key))
 }
 
 /// Returns the desired IPVS table of a director that holds the VIPs and is not itself a real server.
@@ -60,6 +73,7 @@ pub fn table(document: &Document) -> Table {
     for vip in &mut document.vips {
         vip.failover_set = SetName::DEFAULT;
         vip.directors.clear();
+        vip.trial = false;
     }
     // Nothing is probed here, so a server that waits for its first health check would be left out.
     for pool in &mut document.pools {

@@ -181,7 +181,7 @@ impl Writer {
         }
         text += "\n";
         text += self.text.trim_end();
-        Exported { text: text + "\n", notes: self.notes }
+        Exported { text: text + "\n", notes: self.notes, omitted_services: self.omitted_services }
     }
 
     fn write_global_defs(&mut self, document: &Document, node: Option<&str>) {
@@ -406,6 +406,7 @@ impl Writer {
                     "service {}: its real servers come from service discovery, but keepalived needs a static list",
                     service.name
                 ));
+                self.omitted_services.insert(service.name.clone());
                 return;
             }
         };

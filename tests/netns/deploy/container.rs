@@ -144,7 +144,7 @@ fn a_pair_fails_over_when_a_container_is_stopped_killed_or_hung() {
             .unwrap();
         machine.run_ok(
             "lvsctl import keepalived --node $(hostname)=/etc/lvsmesh/keepalived.conf --fleet web \
-               --out /var/lib/lvsmesh/i
+               --no-strict --out /var/lib/lvsmesh/i
              sed -n '/^\\[/,$p' /var/lib/lvsmesh/i/*/agent.toml >>/etc/lvsmesh/agent.toml
              systemctl reload lvsmesh",
         );

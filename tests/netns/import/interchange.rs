@@ -46,7 +46,8 @@ fn import_keepalived(
 ) -> (Option<PathBuf>, Report) {
     let (document, report) = (directory.join("document.yaml"), directory.join("report.json"));
     let (file, report_path) = (file.to_string_lossy(), report.to_string_lossy());
-    let mut arguments = vec!["import", "keepalived", &file, "--report", &report_path];
+    let mut arguments =
+        vec!["import", "keepalived", "--no-strict", &file, "--report", &report_path];
     arguments.extend(extra_args);
     let output =
         Command::new(binary_path("lvsctl")).args(&arguments).output().expect("lvsctl starts");
@@ -186,7 +187,7 @@ fn reference_deployment_round_trips_through_import_and_export() {
     let [master, backup] =
         [0, 1].map(|index| format!("{}{}", nodes[index], files[index].display()));
     let (document, report) =
-        run_lvsctl(&["import", "keepalived", "--node", &master, "--node", &backup]);
+        run_lvsctl(&["import", "keepalived", "--no-strict", "--node", &master, "--node", &backup]);
     assert!(
         report.contains("nat_mask 255.255.255.0") && report.contains("nb_get_retry 3"),
         "{report}"
@@ -214,6 +215,6 @@ fn reference_deployment_round_trips_through_import_and_export() {
     let output = lab.node(LVS_2.0).namespace.run_inside(|| keepalived_config_test(&file));
     assert_eq!(output, "", "keepalived takes the configuration without a word");
     let (file, vip) = (file.to_string_lossy().into_owned(), "192.168.3.100");
-    let (reimported, _) = run_lvsctl(&["import", "keepalived", &file]);
+    let (reimported, _) = run_lvsctl(&["import", "keepalived", "--no-strict", &file]);
     assert!(reimported.contains(vip), "{reimported}");
 }

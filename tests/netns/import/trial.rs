@@ -41,7 +41,8 @@ impl Pair {
         let [master, backup] = DIRECTORS.map(|name| {
             format!("--node={name}={}/keepalived.conf", fleet.lab.directory(name).display())
         });
-        let import = ["import", "keepalived", "--fleet=lab", "--trial", &master, &backup];
+        let import =
+            ["import", "keepalived", "--no-strict", "--fleet=lab", "--trial", &master, &backup];
         let imported = fleet.ctl.run(&import).expect_success();
         let pair = Self { keepalived, _echoes: echoes, fleet, imported };
         pair.wait_until_answered_by(Some(LVS_1.0));

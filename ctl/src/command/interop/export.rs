@@ -8,6 +8,7 @@ use ipnet::Ipv4Net;
 use lvsmesh_core::model::{Document, Peers};
 use lvsmesh_proto::v1;
 
+use super::strictness::Strictness;
 use crate::command::changes::get::{DesiredState, fetch_latest_revision};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
@@ -83,6 +84,9 @@ pub(crate) struct ExportSource {
     /// Export this document instead of the fleet's; `-` reads standard input.
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
+
+    #[command(flatten)]
+    strictness: Strictness,
 }
 
 /// Returns the interfaces on which every reporting director has an IPv4 address. Those on the members' network come
@@ -108,7 +112,7 @@ fn render_export(
     document: &Document,
     known: &ExportContext,
 ) -> Result<Outcome, Failure> {
-    let Exported { text, notes } = match export {
+    let Exported { text, notes, omitted_services } = match export {
         Export::Keepalived { node, .. } => {
             // A director of the running fleet that no group prefers ranks last.
             if let Some(node) = node.as_ref().filter(|it| !known.directors.contains_key(*it)) {
@@ -119,7 +123,16 @@ fn render_export(
         Export::Ipvsadm { .. } => ipvsadm::export(document),
     };
     let stderr = notes.iter().map(|note| format!("note: {note}\n")).collect();
-    Ok(Outcome { stderr, ..Outcome::success(text) })
+    let mut outcome = Outcome { stderr, ..Outcome::success(text) };
+    if !omitted_services.is_empty() {
+        let names = Vec::from_iter(omitted_services).join(", ");
+        let message = format!("the export would not serve these services: {names}");
+        if let Some(failure) = export.source().strictness.failure(message) {
+            outcome.stderr += &failure.render();
+            outcome.exit_code = failure.exit_code;
+        }
+    }
+    Ok(outcome)
 }
 
 /// Fails if VIP groups list preferred directors and `node` is not among them, which is probably a typing error.

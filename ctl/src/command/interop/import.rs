@@ -10,6 +10,7 @@ use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document;
 use lvsmesh_proto::v1;
 
+use super::strictness::Strictness;
 use crate::completion_argument_kinds;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -107,10 +108,8 @@ pub(crate) struct ImportOptions {
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
 
-    /// Exit with 3 if anything is not imported, or if the holder, a route, a scheduler, a health check result or a
-    /// script call would differ.
-    #[arg(long)]
-    strict: bool,
+    #[command(flatten)]
+    strictness: Strictness,
 }
 
 impl ImportOptions {
@@ -269,17 +268,20 @@ fn render_import(
             String::new()
         }
     };
-    let exit_code = if import_options.strict && (report.has_loss() || report.differs) {
-        Exit::ChangesPending
-    } else {
-        Exit::Success
-    };
+    let inexact = import_options
+        .strictness
+        .failure("the import is inexact: the report begins with what is lost or would differ")
+        .filter(|_| report.has_loss() || report.differs);
     let (stdout, message) = match (document.vips.is_empty(), report.errors.is_empty()) {
-        (false, true) => return Ok(Outcome { stdout, stderr, exit_code }),
+        (false, true) => {
+            let exit_code = inexact.as_ref().map_or(Exit::Success, |it| it.exit_code);
+            let stderr = stderr + &inexact.map(|it| it.render()).unwrap_or_default();
+            return Ok(Outcome { stdout, stderr, exit_code });
+        }
         (false, false) => (stdout, "the document is incomplete"),
         (true, _) => (String::new(), "the input contains nothing that can be imported"),
     };
-    let exit_code = if exit_code == Exit::Success { Exit::Failed } else { exit_code };
+    let exit_code = inexact.map_or(Exit::Failed, |it| it.exit_code);
     let mut failure = Failure::new(exit_code, message);
     failure.details.extend(report.errors.iter().take(MAX_SHOWN_ERRORS).cloned());
     match report.errors.len() {

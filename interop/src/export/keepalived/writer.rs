@@ -1,6 +1,6 @@
 //! Writes indented lines and blocks in keepalived.conf syntax.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::IpAddr;
 
@@ -12,6 +12,7 @@ pub(super) struct Writer {
     pub(super) text: String,
     block_depth: usize,
     pub(super) notes: Vec<String>,
+    pub(super) omitted_services: BTreeSet<String>,
     pub(super) agent_file: AgentFile,
     /// The director's addresses from which a check's `source` selects, in order of preference.
     pub(super) source_candidates: Vec<IpAddr>,

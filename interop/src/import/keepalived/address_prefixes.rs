@@ -3,7 +3,7 @@
 //! The prefix matters only in a subnet where the machine has no address of its own, and a file does not list those. The
 //! agent finds that out for `keep_prefix`, so every group that can have the key gets it, unless the file shows
 //! such an address. A group with
-//! `attach: responder` cannot, and is changed or fails `--strict` only if it seems to be a router's way out.
+//! `attach: responder` cannot, and is changed or fails the import only if it seems to be a router's way out.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

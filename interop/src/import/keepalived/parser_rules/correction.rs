@@ -29,7 +29,7 @@ impl Correction {
         Self { words: Some(words), note: note.to_owned(), depends_on_version: false }
     }
 
-    /// Makes the correction fail `--strict`, because the director's keepalived may not have made it.
+    /// Makes the correction fail the import, because the director's keepalived may not have made it.
     pub(super) fn depending_on_version(self) -> Self {
         let note = self.note + "; versions other than 2.2.7 may differ";
         Self { note, depends_on_version: true, ..self }
