@@ -53,6 +53,9 @@ pub enum Command {
         /// stopped. The kernel state is not changed. On a new machine, replace the stopped node of the same name.
         #[arg(long)]
         replace: bool,
+        /// Join as a director that tracks nothing, although other directors have tracked items.
+        #[arg(short, long)]
+        yes: bool,
         #[command(flatten)]
         machine: MachineOptions,
         #[command(flatten)]

@@ -18,7 +18,7 @@ use lvsmesh_agent::setup::bootstrap::Started;
 use lvsmesh_agent::setup::doctor::Examined;
 use lvsmesh_agent::setup::machine_config::{Machine, MachineError, MachineOptions, lock};
 use lvsmesh_agent::setup::tracked_processes::warn_of_missing_processes;
-use lvsmesh_agent::setup::{ConfigEdit, SharedOptions, instructions_after_init};
+use lvsmesh_agent::setup::{ConfigEdit, SharedOptions, instructions_after_init, join};
 use lvsmesh_agent::setup::{bootstrap, doctor, enrol, leave, recover};
 use lvsmesh_agent::telemetry::{Telemetry, stderr};
 use lvsmesh_agent::{app, crash_guard, scripts};
@@ -330,16 +330,14 @@ async fn execute(
             drop(io::stdout().write_all(instructions.as_bytes()));
             started?;
         }
-        Command::Join { address, token, token_file, replace, shared, common, .. } => {
+        Command::Join { address, token, token_file, replace, yes, shared, common, .. } => {
             machine.replaces = replace;
             let hint = bootstrap::BootstrapError::hint;
             let agent = bootstrap::resolve(&address).map_err(map_error_with_hint(hint))?;
             let token = token.map(|text| Ok(JoinToken::read(&text)?));
-            let joined = match token.or_else(|| token_file.as_deref().map(enrol::read_token)) {
-                None => bootstrap::join(machine, agent, insecure).await,
-                Some(Ok(join_token)) => enrol::join(machine, agent, &join_token, insecure).await,
-                Some(Err(error)) => Err(error),
-            };
+            let token = token.or_else(|| token_file.as_deref().map(enrol::read_token));
+            let token = token.transpose().map_err(map_error_with_hint(hint))?;
+            let joined = join(machine, agent, token.as_ref(), insecure, yes).await;
             let identity = joined.map_err(map_error_with_hint(hint))?;
             edit.keep();
             warn_of_missing_processes(&config);

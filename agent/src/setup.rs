@@ -10,6 +10,7 @@ pub mod enrol;
 mod error;
 pub(crate) mod initial_ca;
 mod instructions;
+mod join;
 pub mod leave;
 pub mod machine_config;
 mod own_address;
@@ -19,3 +20,4 @@ pub mod tracked_processes;
 
 pub use config_edits::{ConfigEdit, SharedOptions};
 pub use instructions::instructions_after_init;
+pub use join::join;

@@ -47,6 +47,20 @@ impl Track {
             self.set_priorities.get(set).copied()
         }
     }
+
+    /// Returns the processes whose items mean the same as `--track-process`, apart from their timing.
+    pub(crate) fn plain_processes(&self) -> Vec<String> {
+        let plain_process = |item: &Tracker| {
+            let Target::Process(process) = &item.target else { return None };
+            let matches_by_name = !process.full_command
+                && process.arguments.is_none()
+                && process.quorum == (1..=u32::MAX);
+            let has_default_effect =
+                item.weight == 0 && !item.mandatory && !item.exclusive && item.sets.is_empty();
+            (matches_by_name && has_default_effect).then(|| process.name.clone())
+        };
+        self.items.values().filter_map(plain_process).collect()
+    }
 }
 
 /// One monitored script, process, file, interface or port, with its check timing and its effect on the priority.
@@ -62,6 +76,8 @@ pub struct Tracker {
     pub weight: i32,
     /// Whether the director may hold the VIPs only while this item passes.
     pub mandatory: bool,
+    /// Whether the item should pass on one director only. This affects only the status.
+    pub(crate) exclusive: bool,
     /// The failover sets for which the item counts. Empty means all.
     pub(crate) sets: BTreeSet<SetName>,
 }
@@ -126,6 +142,7 @@ pub(super) fn read_section(mut section: Section<'_>) -> Track {
         rise,
         weight: 0,
         mandatory: false,
+        exclusive: false,
         sets: BTreeSet::new(),
     };
     let mut items: BTreeMap<String, Tracker> =
@@ -165,6 +182,7 @@ fn read_tracker(
         rise: section.read_optional("rise", integer_range_parser(1..=100)).unwrap_or(defaults.rise),
         weight,
         mandatory,
+        exclusive: section.read_optional("exclusive", parse_bool).unwrap_or_default(),
         sets: section.read_optional("sets", parse_sets).unwrap_or_default(),
         target: read_target(section)?,
     })
@@ -240,5 +258,25 @@ fn integer_range_parser<T: TryFrom<i64>>(
             max,
             found: value,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::Config;
+
+    #[test]
+    fn process_is_plain_only_if_the_option_would_track_it_alike() {
+        let text = "name = 'lvs-1'\nroles = ['director']\naddresses = ['192.0.2.1']\n[track]\n\
+                    process.proxy = { process = 'haproxy', fall = 3 }\n\
+                    process.a = { process = 'a', weight = -10 }\n\
+                    process.b = { process = 'b', mandatory = true }\n\
+                    process.c = { process = 'c', exclusive = true }\n\
+                    process.d = { process = 'd', sets = ['db'] }\n\
+                    process.e = { process = 'e', arguments = ['-x'] }\n\
+                    process.f = { process = 'f', full_command = true }\n\
+                    process.g = { process = 'g', quorum = 2 }\n\
+                    port.web = { address = '127.0.0.1:80' }\n";
+        assert_eq!(Config::read(text).unwrap().track.plain_processes(), ["haproxy"]);
     }
 }

@@ -40,6 +40,10 @@ pub(crate) trait LocalStatus: Debug + Send + Sync {
     fn tracked_result(&self, _set: &SetName) -> Programs {
         Programs::Unknown
     }
+    /// Returns the values for `--track-process` with which a new director tracks the same processes as this one.
+    fn tracked_processes(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// Shared access to this node's Raft, lease and peer connections. Cheap to clone.

@@ -43,6 +43,7 @@ impl Pki {
             members: applied.members().map(Into::into).collect(),
             epoch: identity.epoch,
             leader: identity.id.0,
+            tracking_directors: Vec::new(),
         })
     }
 }

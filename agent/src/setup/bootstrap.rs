@@ -171,9 +171,11 @@ pub async fn join(
         level: LEVEL,
         automatic: machine.joins_automatically,
         replace: machine.replaces,
+        lacks_tracking: machine.lacks_tracking,
     };
     let response =
         send_join_request(address, request, async |request| agent.join(request).await).await?;
+    ensure_admitted(&response)?;
     let invalid_response = |reason| BootstrapError::Answer { address, reason };
     let identity = identity_from_response(config, &response).map_err(invalid_response)?;
     response.warnings.iter().for_each(|line| tracing::warn!("{line}"));
@@ -323,6 +325,14 @@ pub(super) async fn send_join_request<Q, A>(
         "this node's certificate may not be signed by the fleet's CA; check the log of the remote agent".to_owned()
     });
     Err(BootstrapError::Refused { address, reason, hint: hint.or(unknown_ca_hint) })
+}
+
+/// Fails if the leader has answered with the directors whose tracking this machine lacks.
+pub(super) fn ensure_admitted(response: &JoinResponse) -> Result<(), BootstrapError> {
+    if response.tracking_directors.is_empty() {
+        return Ok(());
+    }
+    Err(BootstrapError::LacksTracking { directors: response.tracking_directors.join(", ") })
 }
 
 pub(super) fn identity_from_response(

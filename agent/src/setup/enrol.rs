@@ -102,6 +102,7 @@ async fn join_with_token(
         from: String::new(),
         automatic: machine.joins_automatically,
         replace: machine.replaces,
+        lacks_tracking: machine.lacks_tracking,
     };
     let connector = Connector::anonymous(tls_config).for_joining();
     let enrol = async |request: tonic::Request<EnrolRequest>| {
@@ -118,8 +119,9 @@ async fn join_with_token(
         send_join_request(address, request, enrol).await?;
     let invalid_response = |reason: String| BootstrapError::Answer { address, reason };
     let incomplete_response = || invalid_response("it is incomplete".to_owned());
-    let (joined, bundle) =
-        (joined.ok_or_else(incomplete_response)?, bundle.ok_or_else(incomplete_response)?);
+    let joined = joined.ok_or_else(incomplete_response)?;
+    bootstrap::ensure_admitted(&joined)?;
+    let bundle = bundle.ok_or_else(incomplete_response)?;
     if !pins_of(&bundle.authority).contains(&token.pin) {
         return Err(invalid_response("its CA does not match the join token".to_owned()));
     }
@@ -153,7 +155,7 @@ fn connect_error(address: SocketAddr, error: &std::io::Error) -> BootstrapError 
 }
 
 /// Removes the files of a failed attempt. The next attempt removes any that remain.
-fn clean_up_failed_join(dir: &Path, log: &Path) {
+pub(super) fn clean_up_failed_join(dir: &Path, log: &Path) {
     drop(remove_if_exists(log.to_owned()));
     drop(KeyStore::remove_all(dir));
     drop(remove_if_exists(derived_keys_path(dir)));

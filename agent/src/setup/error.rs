@@ -80,6 +80,11 @@ pub enum BootstrapError {
         /// The agent's suggested fix.
         hint: Option<String>,
     },
+    /// The machine was not admitted, because that needs its operator's consent.
+    #[error(
+        "this director would track nothing, unlike {directors}, so a failed program here would move no VIP"
+    )]
+    LacksTracking { directors: String },
     /// The agent's response is incomplete or malformed.
     #[error("invalid response from the agent at {address}: {reason}")]
     Answer { address: SocketAddr, reason: String },
@@ -134,6 +139,10 @@ impl BootstrapError {
             Self::Unreachable { .. } => Some("check that its agent is running and that TCP port 7400 is reachable".to_owned()),
             Self::Machine(error) => error.hint(),
             Self::Refused { hint, .. } => hint.clone(),
+            Self::LacksTracking { directors } => Some(format!(
+                "add --track-process NAME, or copy the `[track]` sections from agent.toml on {directors}; to join \
+                 without tracking, add --yes"
+            )),
             Self::Address { .. } => Some(format!("expected HOST or HOST:PORT; the default port is {DEFAULT_GRPC_PORT}")),
             Self::Rejoin { .. } => Some("the agent retries at each start; to rejoin manually, run `lvs-agent join ADDRESS --replace`".to_owned()),
             Self::Running { .. } => Some("stop it first: `systemctl stop lvs-agent`".to_owned()),

@@ -112,6 +112,8 @@ pub struct Machine {
     pub starts_pair: bool,
     /// Whether the machine joins because of `[join]`, without a command.
     pub(crate) joins_automatically: bool,
+    /// Whether it tracks nothing, and may become a director only if no other director has tracked items.
+    pub(super) lacks_tracking: bool,
     /// Pending additions to `agent.toml`.
     draft: Option<ConfigDraft>,
 }
@@ -134,6 +136,7 @@ impl From<Config> for Machine {
             replaces: false,
             starts_pair: false,
             joins_automatically: false,
+            lacks_tracking: false,
             draft: None,
         }
     }
@@ -217,6 +220,7 @@ impl Machine {
             replaces: false,
             starts_pair: false,
             joins_automatically: false,
+            lacks_tracking: false,
             draft: Some(draft),
         })
     }

@@ -23,7 +23,7 @@ use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::convert::encode_entry_at;
-use lvsmesh_proto::internal::v1::{HashedService, SelfResponse};
+use lvsmesh_proto::internal::v1::{ExclusiveItem, HashedService, SelfResponse};
 use lvsmesh_proto::v1;
 use nix::net::if_::{Interface, if_nameindex};
 use tokio::sync::watch;
@@ -180,6 +180,10 @@ impl LocalStatus for LocalNode {
 
     fn tracked_result(&self, set: &SetName) -> Programs {
         self.tracked_results.borrow().of_set(set).programs()
+    }
+
+    fn tracked_processes(&self) -> Vec<String> {
+        self.current_config.borrow().track.plain_processes()
     }
 }
 
@@ -401,11 +405,18 @@ fn fill_readiness(snapshot: &Snapshot, response: &mut SelfResponse) {
 }
 
 fn fill_tracking(snapshot: &Snapshot, response: &mut SelfResponse) {
-    let Snapshot { state, tracked, .. } = snapshot;
+    let Snapshot { state, tracked, config, .. } = snapshot;
     let sets = state.document().failover_sets();
     let untracked = sets.into_iter().filter(|set| tracked.of_set(set).0.is_empty());
     response.untracked_sets = untracked.map(ToString::to_string).collect();
     response.excluding_items = tracked.excluding_items();
+    let exclusive = config.track.items.iter().filter(|(_, item)| item.exclusive);
+    response.exclusive_items = exclusive
+        .map(|(name, item)| ExclusiveItem {
+            name: name.clone(),
+            sets: item.sets.iter().map(ToString::to_string).collect(),
+        })
+        .collect();
     response.tracked_warnings = tracked
         .failures_by_item()
         .into_iter()

@@ -1,5 +1,6 @@
 //! Output of `lvsctl token`.
 
+use lvsmesh_common::shell;
 use lvsmesh_proto::v1::{CreateTokenResponse, Token};
 
 use super::Align::{Left, Right};
@@ -38,7 +39,17 @@ pub(crate) fn join_command(response: &CreateTokenResponse) -> String {
         Some(address) => address.trim_matches(['[', ']']),
         None => &response.address,
     };
-    format!("lvs-agent join {address} --token {}\n", response.text)
+    let mut command = format!("lvs-agent join {address} --token {}", response.text);
+    for process in &response.tracked_processes {
+        let separator = if process.starts_with('-') { '=' } else { ' ' };
+        command += &format!(" --track-process{separator}{}", shell::quote(process));
+    }
+    // A machine with tracked items would otherwise join only as a director.
+    let roles = response.token.as_ref().map(|it| it.roles.as_slice()).unwrap_or_default();
+    if roles.len() > 1 && !response.tracked_processes.is_empty() {
+        command += &format!(" --roles {}", roles.join(","));
+    }
+    command + "\n"
 }
 
 #[cfg(test)]
@@ -70,11 +81,32 @@ mod tests {
                 token: Some(token.clone()),
                 text: "lvsmesh-a-b-c".into(),
                 address: address.into(),
+                tracked_processes: Vec::new(),
             };
             assert_eq!(
                 join_command(&response),
                 format!("lvs-agent join {expected} --token lvsmesh-a-b-c\n")
             );
         }
+    }
+
+    #[test]
+    fn join_command_has_the_tracked_processes_and_keeps_both_roles() {
+        let command = |roles: &[&str]| {
+            let roles = roles.iter().map(|it| (*it).to_owned()).collect();
+            join_command(&CreateTokenResponse {
+                token: Some(Token { roles, ..Token::default() }),
+                text: "T".into(),
+                address: "192.0.2.1:7400".into(),
+                tracked_processes: vec!["haproxy".into(), "-a b".into()],
+            })
+        };
+        let expected =
+            "lvs-agent join 192.0.2.1 --token T --track-process haproxy --track-process='-a b'";
+        assert_eq!(command(&["director"]), format!("{expected}\n"));
+        assert_eq!(
+            command(&["director", "realserver"]),
+            format!("{expected} --roles director,realserver\n")
+        );
     }
 }

@@ -503,6 +503,7 @@ impl Control for MockAgent {
         let response = v1::CreateTokenResponse {
             token: Some(token),
             text: "lvsmesh-aqcd2mzw-x-y".into(),
+            tracked_processes: Vec::new(),
             address: "192.0.2.1:7400".into(),
         };
         self.respond(request, response).await

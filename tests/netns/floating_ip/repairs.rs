@@ -150,7 +150,7 @@ fn pair_survives_repeated_steps_and_the_loss_of_its_standby_and_grows_to_three_v
         || [A, B].map(|it| site.machine(it).run_ok("cat /etc/lvsmesh/agent.toml; lvsctl get"));
     let before = files();
     let token = first.run_ok("lvsctl token create --roles director");
-    let token = token.split_whitespace().last().expect("a token");
+    let token = token.split_whitespace().nth(4).expect("a token");
     for (line, name) in guide_code_blocks("## Set up", "sh")[1].lines().zip([A, B, A]) {
         let output = site.machine(name).run(&line.replace("TOKEN", token));
         assert!(String::from_utf8_lossy(&output.stderr).contains("already"), "{line}: {output:?}");

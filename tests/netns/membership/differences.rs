@@ -1,4 +1,4 @@
-//! A director that joins with other options than the first is named.
+//! A director that joins with other options than the first is named, and needs consent to track nothing.
 
 use lvsmesh_tests::cluster::{Cluster, Software, Topology};
 use lvsmesh_tests::document::{LVS_1, LVS_2};
@@ -35,4 +35,37 @@ fn replacement_without_the_tracked_item_and_profile_is_noted_with_exit_code_0() 
         cluster.wait_for_output(LVS_1.0, command, 0, "relaxed on lvs-1; wan on lvs-2");
     }
     assert!(!status(&cluster).contains("node remove lvs-1"));
+}
+
+#[test]
+fn director_that_would_track_nothing_needs_consent_and_keeps_its_token() {
+    let mut cluster = Cluster::new(Software::Lvsmesh("strict"), "relaxed");
+    cluster.track_process();
+    cluster.boot(Topology::WithWitness);
+    cluster.stop(LVS_2.0);
+    let agent = &cluster.agents[LVS_2.0];
+    agent.wipe_disk();
+    let read_config = || std::fs::read_to_string(agent.config_path()).unwrap();
+    let untracked = read_config().split_once("[track").unwrap().0.to_owned();
+    std::fs::write(agent.config_path(), &untracked).unwrap();
+
+    let ctl = cluster.ctl(LVS_1.0);
+    let printed = ctl.run(&["token", "create", "--roles", "director"]).expect_success();
+    let (command, process) = printed.split_once(" --track-process ").expect(&printed);
+    assert!(process.starts_with("app"), "{printed}");
+    let for_real_server = ctl.run(&["token", "create"]).expect_success();
+    assert!(!for_real_server.contains("--track-process"), "{for_real_server}");
+
+    let join: Vec<&str> = command.split(' ').skip(1).chain(["--profile", "wan"]).collect();
+    let refused = agent.run_subcommand(&join);
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert_eq!(refused.status.code(), Some(1), "{error}");
+    assert!(error.contains("track nothing, unlike lvs-1") && error.contains("--yes"), "{error}");
+    assert_eq!(read_config(), untracked);
+    assert!(!agent.data_directory().exists());
+
+    // The token admits one machine.
+    agent.run_subcommand_ok(&[join.as_slice(), &["--yes"]].concat());
+    cluster.start(LVS_2.0);
+    cluster.wait_for_output(LVS_1.0, "status", 0, "nothing is tracked on lvs-2");
 }

@@ -34,7 +34,8 @@ pub(crate) async fn create_token(
     let context = CallContext::for_non_idempotent_call(&request);
     let message = request.into_inner();
     let template = parse_token_template(&message)?;
-    pki.fleet
+    let mut response = pki
+        .fleet
         .leader
         .call(
             &context,
@@ -45,6 +46,7 @@ pub(crate) async fn create_token(
                     token: Some((&token).into()),
                     text: join_token.to_string(),
                     address: join_address(&pki.fleet),
+                    tracked_processes: Vec::new(),
                 })
             },
             async |channels, address| {
@@ -55,7 +57,13 @@ pub(crate) async fn create_token(
                     .map(Response::into_inner)
             },
         )
-        .await
+        .await?;
+    let is_director =
+        pki.fleet.applied_state().member(pki.fleet.identity.id).is_some_and(Member::is_director);
+    if is_director && template.roles.contains(&Role::Director) {
+        response.tracked_processes = pki.fleet.local.tracked_processes();
+    }
+    Ok(response)
 }
 
 /// Creates a token with the roles, uses and limits of `template`. Runs on the leader.

@@ -5,14 +5,16 @@ use std::time::Instant;
 
 use lvsmesh_core::command::{Candidate, Command, Outcome};
 use lvsmesh_core::fleet::membership::{JoinMode, may_replace};
-use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::model::{Member, NodeId, Role};
 use lvsmesh_core::pki::join_tokens::Token;
+use lvsmesh_proto::internal::v1::JoinResponse;
 
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::membership::join_tracker::JoinTracker;
 use crate::fleet::membership::removal_detection::query_incarnation;
+use crate::fleet::reports::node_status::successful_responses;
 
 /// An authenticated request to join.
 pub(crate) struct Admission<'a> {
@@ -30,6 +32,26 @@ pub(crate) const fn join_mode(automatic: bool, replace: bool) -> JoinMode {
         (false, false) => JoinMode::Command,
         (false, true) => JoinMode::Replace,
     }
+}
+
+/// Returns the answer to a `candidate` that tracks nothing, if it would be a director and others have tracked items.
+pub(crate) async fn refusal_for_lack_of_tracking(
+    fleet: &FleetHandle,
+    candidate: &Candidate,
+) -> Option<JoinResponse> {
+    if !candidate.roles.contains(&Role::Director) {
+        return None;
+    }
+    let state = fleet.applied_state();
+    let others = state.members().filter(|it| it.is_director() && it.name != candidate.name);
+    let responses = fleet.query_nodes(Vec::from_iter(others.cloned())).await;
+    let tracking_directors: Vec<String> = successful_responses(&responses)
+        .filter_map(|(_, response)| response.status.as_ref())
+        .filter(|status| !status.tracked.is_empty())
+        .map(|status| status.name.clone())
+        .collect();
+    (!tracking_directors.is_empty())
+        .then(|| JoinResponse { tracking_directors, ..JoinResponse::default() })
 }
 
 impl Admission<'_> {

@@ -15,7 +15,7 @@ use lvsmesh_proto::internal::v1::{
 };
 use tonic::{Request, Response};
 
-use super::admission::{Admission, join_mode};
+use super::admission::{Admission, join_mode, refusal_for_lack_of_tracking};
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::membership::join_tracker::JoinTracker;
@@ -109,6 +109,11 @@ async fn admit_on_leader(
     token
         .admits(Bearer { name, roles: &candidate.roles, from }, unix_ms)
         .map_err(Rejection::Token)?;
+    if message.lacks_tracking
+        && let Some(refusal) = refusal_for_lack_of_tracking(&pki.fleet, &candidate).await
+    {
+        return Ok(EnrolResponse { joined: Some(refusal), papers: None });
+    }
     let command = Command::Enrol(Enrol {
         token: message.token.clone(),
         candidate: candidate.clone(),

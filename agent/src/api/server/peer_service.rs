@@ -17,7 +17,7 @@ use super::handler_state::Handles;
 use super::service_macro::{ResponseStream, implement_service};
 use crate::api::access::ca;
 use crate::api::changes::{change_trace, dry_run, preview_details, try_change};
-use crate::api::members::admission::{Admission, join_mode};
+use crate::api::members::admission::{Admission, join_mode, refusal_for_lack_of_tracking};
 use crate::api::members::enrolment;
 use crate::api::members::real_server_readiness::ReadinessBatcher;
 use crate::controllers::{
@@ -153,6 +153,11 @@ impl PeerService {
             self.handles.fleet.applied_state().document(),
             candidate,
         )?;
+        if message.lacks_tracking
+            && let Some(refusal) = refusal_for_lack_of_tracking(fleet, candidate).await
+        {
+            return Ok(refusal);
+        }
         let mode = join_mode(message.automatic, message.replace);
         let admission = Admission { candidate, mode, token: None, from };
         let (id, warning) =

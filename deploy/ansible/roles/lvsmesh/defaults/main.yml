@@ -7,6 +7,8 @@ lvsmesh_document: ""
 lvsmesh_trial: false
 # Extra text for agent.toml, such as tracked items.
 lvsmesh_config: ""
+# Let a director join that tracks nothing, although other directors have tracked items.
+lvsmesh_allow_untracked_director: false
 
 lvsmesh_name: "{{ inventory_hostname_short | lower }}"
 # Where other nodes reach this one: an IP address, or a DNS name of one of its addresses.

@@ -10,11 +10,10 @@
 
 - name: Join
   ansible.builtin.command:
-    argv:
-      - lvs-agent
-      - join
-      - "{{ (lvsmesh_token.stdout | from_json).address }}"
-      - "--token={{ (lvsmesh_token.stdout | from_json).text }}"
+    argv: >-
+      {{ ['lvs-agent', 'join', (lvsmesh_token.stdout | from_json).address,
+          '--token=' ~ (lvsmesh_token.stdout | from_json).text]
+         + (['--yes'] if lvsmesh_allow_untracked_director | bool else []) }}
   register: lvsmesh_join
   changed_when: true
   failed_when: false
@@ -23,7 +22,9 @@
 
 - name: Show the error without the token
   ansible.builtin.fail:
-    msg: "{{ lvsmesh_join.stderr | default(lvsmesh_token.stderr) }}"
+    msg: >-
+      {{ lvsmesh_join.stderr | default(lvsmesh_token.stderr)
+         | replace('add --yes', 'set lvsmesh_allow_untracked_director') }}
   when: lvsmesh_token.rc != 0 or lvsmesh_join.rc != 0
 
 - name: Start the agent
