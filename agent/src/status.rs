@@ -9,6 +9,7 @@ mod collect;
 pub(crate) mod diagnostics;
 pub(crate) mod director_states;
 mod directors;
+mod exclusive_items;
 mod expired_certificates;
 pub(crate) mod found_services;
 mod historical_status;

@@ -105,7 +105,7 @@ fn misconfigurations_are_reported_with_the_failing_hop_until_repaired() {
     wait_for_recovery_except(&["input"]);
     let (status, wait) =
         (scene.lvsctl("status"), scene.lvsctl("service set nat scheduler=rr --yes --wait ready"));
-    assert!(status.code == 0 && status.out.contains("probes fail"), "{status:?}");
+    assert!(status.code == 3 && status.out.contains("probes fail"), "{status:?}");
     assert!(wait.code == 0 && wait.err.contains("warning: service input"), "{wait:?}");
     director.iter().for_each(|(case, _, repair)| scene.repair(*case, repair));
     wait_for_recovery_except(&[]);

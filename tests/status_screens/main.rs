@@ -202,3 +202,24 @@ fn item_that_passes_only_on_a_sixth_director_gets_no_advice_to_repair_the_others
     assert!(screen.contains("next: haproxy passes on lvs-6, but only the five"), "{screen}");
     assert!(!screen.contains("repair haproxy"), "{screen}");
 }
+
+#[test]
+fn exclusive_item_is_no_fault_only_while_it_passes_on_the_holder_alone() {
+    for is_mandatory in [false, true] {
+        let screen =
+            |running| render_status(&pair_status::exclusive_item(running, is_mandatory), false);
+        let intended = screen([true, false]);
+        assert!(intended.starts_with("SERVING: lvs-1 serves www"), "{intended}");
+        assert!(intended.contains("meant to pass on one director only"), "{intended}");
+
+        let twice = screen([true, true]);
+        assert!(twice.starts_with("DEGRADED"), "{twice}");
+        assert!(twice.contains("haproxy passes on lvs-1 and lvs-2, but should"), "{twice}");
+
+        let nowhere = screen([false, false]);
+        assert!(nowhere.starts_with(if is_mandatory { "DOWN" } else { "UNKNOWN" }), "{nowhere}");
+        assert!(nowhere.contains("make haproxy pass on exactly one director"), "{nowhere}");
+    }
+    let on_standby = render_status(&pair_status::exclusive_item([false, true], false), false);
+    assert!(on_standby.starts_with("UNKNOWN") && !on_standby.contains("meant to"), "{on_standby}");
+}

@@ -13,7 +13,7 @@ use lvsmesh_agent::transport::peer_error::PeerError;
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome};
 use lvsmesh_core::model::{Document, NoQuorum, NodeId, Role, Vip};
 use lvsmesh_core::state::State;
-use lvsmesh_proto::internal::v1::{Links, SelfResponse};
+use lvsmesh_proto::internal::v1::{ExclusiveItem, Links, SelfResponse};
 use lvsmesh_proto::v1::{NodeStatus, StatusResponse, TrackedItem};
 
 const LVS_1: NodeId = NodeId(1);
@@ -41,6 +41,25 @@ pub fn failed_item() -> StatusResponse {
 pub fn failed_item_on_both() -> StatusResponse {
     let failing = || without_haproxy(standby(LVS_1));
     status(LVS_1, Ok(holding(failing(), STARTED_AT)), Ok(failing()))
+}
+
+/// HAProxy is declared to run on one machine only, and runs on those in `running`. `lvs-1` holds the VIP if it may.
+#[must_use]
+pub fn exclusive_item(running: [bool; 2], is_mandatory: bool) -> StatusResponse {
+    let [first, second] = running.map(|is_running| {
+        let item = ExclusiveItem { name: "haproxy".to_owned(), sets: Vec::new() };
+        let mut response = SelfResponse { exclusive_items: vec![item], ..standby(LVS_1) };
+        response.status.get_or_insert_default().tracked[0].mandatory = is_mandatory;
+        if !is_running {
+            response = without_haproxy(response);
+        }
+        if !is_running && is_mandatory {
+            (response.eligible, response.ineligible_reason) = (false, response.doubt.clone());
+        }
+        response
+    });
+    let first = if first.eligible { holding(first, STARTED_AT) } else { first };
+    status(LVS_1, Ok(first), Ok(second))
 }
 
 /// The fleet has grown to six directors, and HAProxy runs only on the one without a vote.

@@ -111,6 +111,15 @@ impl Evidence<'_> {
             .any(|problem| matches!(self.attribute(problem), None | Some((Root::Fault { .. }, _))))
     }
 
+    /// Returns the name of the tracked item whose failure causes `problem`, if one does.
+    pub(super) fn failing_item(&self, problem: &Problem) -> Option<String> {
+        if let (Root::TrackedItem { name, .. }, _) = self.attribute(problem)? {
+            Some(name)
+        } else {
+            None
+        }
+    }
+
     fn severity(&self, problem: &Problem) -> Severity {
         if self.is_held_across_split(problem) { Severity::Trouble } else { problem.severity }
     }
@@ -264,7 +273,7 @@ impl Evidence<'_> {
     }
 
     /// Returns the reachable directors that may hold `set`.
-    fn directors(&self, set: &SetName) -> Vec<(&v1::NodeStatus, &SelfResponse)> {
+    pub(super) fn directors(&self, set: &SetName) -> Vec<(&v1::NodeStatus, &SelfResponse)> {
         let directors = self.status.nodes.iter().filter(|node| self.may_hold(node, set));
         directors.filter_map(|node| Some((node, self.response(&node.name)?))).collect()
     }
@@ -367,7 +376,9 @@ impl Evidence<'_> {
         let mut cause = match root {
             Root::Unreachable(names) => self.describe_unreachable(names, symptoms),
             Root::SeveralHolders => self.describe_several_holders(),
-            Root::TrackedItem { kind, name } => self.describe_tracked_item(kind, name),
+            Root::TrackedItem { kind, name } => {
+                self.describe_tracked_item(kind, name, self.severity(symptoms[0].0))
+            }
             Root::BrokenLinks => describe_broken_links(symptoms),
             Root::Drained(_) => describe_drain(symptoms),
             Root::Fault { nodes, reason } if symptoms.len() > 1 => v1::Cause {
@@ -526,7 +537,7 @@ impl Evidence<'_> {
         surplus.filter(|node| node.tracked.iter().any(passes)).map(|it| it.name.clone()).collect()
     }
 
-    fn describe_tracked_item(&self, kind: &str, name: &str) -> v1::Cause {
+    fn describe_tracked_item(&self, kind: &str, name: &str, severity: Severity) -> v1::Cause {
         let is_failure = |item: &&v1::TrackedItem| {
             item.kind == kind && item.name == name && item.outcome() == Some(TrackResult::Failing)
         };
@@ -551,14 +562,21 @@ impl Evidence<'_> {
         let fails_on_every_voter = (self.status.nodes.iter())
             .filter(|node| node.is_director() && self.raft.voters.contains(&NodeId(node.id)))
             .all(|node| nodes.contains(&node.name));
+        let mut responses = nodes.iter().filter_map(|node| self.response(node));
+        let is_exclusive =
+            responses.any(|it| it.exclusive_items.iter().any(|item| item.name == name));
         let next_step = match items.iter().any(|item| item.mandatory) {
+            _ if is_exclusive && severity == Severity::Note => {
+                format!("nothing; {name} is meant to pass on one director only")
+            }
             _ if fails_on_every_voter && !healthy_nonvoters.is_empty() => format!(
                 "{name} passes on {}, but only the five directors that vote can hold VIPs; remove the directors that \
                  need no VIPs with lvsctl node remove, or run {name} on one that votes",
                 join_names(&healthy_nonvoters)
             ),
+            _ if is_exclusive => format!("make {name} pass on exactly one director"),
             true => format!(
-                "this may be intended, as on a database replica; otherwise repair {name} on {list}"
+                "repair {name} on {list}, or set exclusive = true if it should pass on one only"
             ),
             false => format!("repair {name} on {list}; the fleet then recovers by itself"),
         };

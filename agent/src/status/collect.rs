@@ -14,7 +14,9 @@ use super::causes::Evidence;
 use super::problems::{Problem, Topic};
 use super::services::add_service_problems;
 use super::sole_voter::demotion_warning;
-use super::{addressing, directors, found_services, routed_vips, trials, vip_groups};
+use super::{
+    addressing, directors, exclusive_items, found_services, routed_vips, trials, vip_groups,
+};
 use crate::fleet::reports::director_differences::director_differences;
 use crate::fleet::reports::failure_impact::{
     ADD_DIRECTOR_COMMAND, BrokenLink, FailureImpact, only_director_note,
@@ -67,6 +69,7 @@ pub(super) fn collect_problems(
     problems.extend(only_director_note(state).map(|it| Problem::note(ADD_DIRECTOR_COMMAND, it)));
     add_unknown_directors(problems, state);
     problems.extend(policy_note);
+    exclusive_items::judge(problems, evidence);
     all
 }
 

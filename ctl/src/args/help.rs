@@ -22,9 +22,8 @@ Exit codes:
   0  done, or nothing to do
   1  failed
   2  wrong usage, or no agent is set up
-  3  status: VIPs or services may be down, a lease is missing, or a node is
-     unreachable or faulty; with other warnings, DEGRADED exits with 0
-     doctor, probe, node can-stop, import --strict: a problem was found
+  3  status: DEGRADED, UNKNOWN or DOWN
+     doctor, probe, node can-stop, import, export: a problem was found
      plan, diff, --dry-run: there are changes
   4  not found
   5  conflict: the revision has changed
@@ -82,11 +81,6 @@ mod tests {
         commands.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, commands);
-    }
-
-    #[test]
-    fn footer_says_that_a_degraded_status_can_succeed() {
-        assert!(FOOTER.contains("DEGRADED exits with 0"));
     }
 
     #[test]

@@ -225,9 +225,7 @@ fn stall_notes(nodes: &[NodeStatus], wide: bool) -> String {
     nodes.iter().filter_map(note).collect()
 }
 
-/// Returns one line for each loss of capacity or redundancy, which monitoring may treat as an alarm.
-///
-/// Warnings such as repaired drift or unmanaged services are not included.
+/// Returns one line for each VIP group, service and node that is or may be down.
 pub(crate) fn degraded_reasons(status: &StatusResponse) -> Vec<String> {
     let mut lines = Vec::new();
     for vip in &status.vips {

@@ -94,10 +94,11 @@ fn haproxy_check_of_a_quiet_vip_only_warns_and_three_stuck_clients_fail() {
     };
 
     let warning = format!("connections from {} to", CLIENT.1);
+    let is_served = |status: &str| ["SERVING", "DEGRADED"].iter().any(|it| status.starts_with(it));
     let is_named = timing::poll_until(MINUTE, || {
         assert_haproxy_runs();
         let status = scene.lvsctl("status");
-        assert_eq!(status.code, 0, "{status:?}");
+        assert!(is_served(&status.out), "{status:?}");
         status.out.contains(&warning).then_some(())
     });
     assert!(is_named.is_some(), "{:?}", scene.lvsctl("status"));
@@ -106,8 +107,9 @@ fn haproxy_check_of_a_quiet_vip_only_warns_and_three_stuck_clients_fail() {
         assert_haproxy_runs();
         let probe = scene.lvsctl("probe quiet");
         let status = scene.lvsctl("status");
-        let only_warns =
-            [&probe, &status].iter().all(|it| it.code == 0 && it.out.contains(&warning));
+        let only_warns = probe.code == 0
+            && is_served(&status.out)
+            && [&probe, &status].iter().all(|it| it.out.contains(&warning));
         (!only_warns).then(|| format!("{probe:?}\n{status:?}"))
     });
     assert_eq!(scene.accepted_probes(), 0);
@@ -119,7 +121,9 @@ fn haproxy_check_of_a_quiet_vip_only_warns_and_three_stuck_clients_fail() {
     let fails = timing::poll_until(MINUTE, || {
         assert!(scene.unreachable_services().contains(case.name));
         let status = scene.lvsctl("status");
-        (status.code == 3 && status.out.contains("new connections do not complete")).then_some(())
+        (status.out.starts_with("UNKNOWN")
+            && status.out.contains("new connections do not complete"))
+        .then_some(())
     });
     assert!(fails.is_some(), "{:?}", scene.lvsctl("status"));
 }

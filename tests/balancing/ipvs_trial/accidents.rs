@@ -136,7 +136,10 @@ fn kernels_equal_those_of_a_control_without_lvsmesh_after_every_event() {
         let director = site.machine(LVS_1.0);
         director.retry_until_ok(&match master {
             Some(master) => {
-                format!("lvsctl status >status && grep 'on trial (served by {master})' status")
+                format!(
+                    "lvsctl status >status || [ $? = 3 ]; grep -E '^(SERVING|DEGRADED)' status \
+                     && grep 'on trial (served by {master})' status"
+                )
             }
             None => {
                 "{ lvsctl status >status; [ $? = 3 ]; } && grep 'nobody answers' status".to_owned()

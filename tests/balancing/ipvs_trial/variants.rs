@@ -73,7 +73,8 @@ impl Trial {
         let [first, second] = DIRECTORS.map(|name| {
             format!("--node={name}={}/keepalived.conf", fleet.lab.directory(name).display())
         });
-        let import = ["import", "keepalived", "--fleet=lab", "--trial", &first, &second];
+        let import =
+            ["import", "keepalived", "--no-strict", "--fleet=lab", "--trial", &first, &second];
         let imported = fleet.ctl.run(&[&import, import_options].concat()).expect_success();
         // The weight differs, so that a table shows who has written it.
         let imported = imported.replace("weight: 3", "weight: 7");
@@ -88,14 +89,14 @@ impl Trial {
     /// Stops the keepalived of each director in turn, and removes lvsmesh.
     fn assert_changes_nothing(mut self) {
         let fleet = &self.fleet;
-        let _healthy = fleet.ctl.run(&["status"]).expect_success();
         self.wait_for_preview("weight is 3, should be 7");
+        assert_is_served(&fleet.ctl.run(&["status"]).out);
         for name in DIRECTORS {
             let config = std::fs::read_to_string(fleet.lab.directory(name).join("keepalived.conf"));
             self.keepalived.remove(0).stop();
             std::thread::sleep(CLAIM_TIME);
             assert_eq!(table(&fleet.lab, name), "");
-            let _healthy = fleet.ctl.run(&["status"]).expect_success();
+            assert_is_served(&fleet.ctl.run(&["status"]).out);
             let restarted = Keepalived::start_with_config(
                 &fleet.lab,
                 fleet.lab.node(name),
@@ -117,6 +118,12 @@ fn pair_with(vip: IpAddr, settings: &str) -> Trial {
         &[vip],
         &[],
     )
+}
+
+/// A preview of changes makes the status `DEGRADED`.
+#[track_caller]
+fn assert_is_served(status: &str) {
+    assert!(["SERVING", "DEGRADED"].iter().any(|it| status.starts_with(it)), "{status}");
 }
 
 #[test]
@@ -166,7 +173,7 @@ fn take_refuses_a_group_on_trial_that_would_lose_a_service() {
             "{take:?}"
         );
         assert!(ctl.run(&["get"]).expect_success().contains("trial: true"));
-        let _healthy = ctl.run(&["status"]).expect_success();
+        assert_is_served(&ctl.run(&["status"]).out);
         wait_until_served(&trial.fleet.lab);
     }
 

@@ -20,8 +20,8 @@ fn vip_on_the_wrong_interface_is_reported_and_the_advice_repairs_it() {
     let warning = "the subnet of 192.168.3.110 (192.168.3.0/24) is on eth0";
     assert!(output.contains(warning), "{output}");
     cluster.wait_for_output(A, "doctor", 3, warning);
-    cluster.wait_for_output(A, "status", 0, warning);
-    let status = run(&cluster, "status");
+    cluster.wait_for_output(A, "status", 3, warning);
+    let status = cluster.ctl(A).run(&["status"]).out;
     assert!(status.starts_with("DEGRADED"), "{status}");
     let advice = status.lines().find_map(|it| it.trim().strip_prefix("next: lvsctl "));
     assert!(!run(&cluster, advice.expect("a next step")).contains("warning"));

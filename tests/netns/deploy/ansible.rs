@@ -239,8 +239,8 @@ fn role_restarts_a_tracked_primary_only_when_allow_primary_restart_is_set() {
     site.machine(A).run_ok("touch /etc/primary");
     // The path is a setting that needs a restart.
     let run = |secrets: &str, consent: bool| {
-        let item =
-            "[track.script.primary]\ncommand = ['test', '-e', '/etc/primary']\nmandatory = true";
+        let item = "[track.script.primary]\ncommand = ['test', '-e', '/etc/primary']\n\
+                    mandatory = true\nexclusive = true";
         let variables = json!({
             "lvsmesh_config": format!("secrets = '/etc/{secrets}'\n{}{item}", timing_config()),
             "lvsmesh_allow_primary_restart": consent, "lvsmesh_can_stop_retries": 5,

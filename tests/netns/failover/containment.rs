@@ -27,7 +27,7 @@ fn an_unrelated_router_with_the_same_vrid_is_only_a_warning() {
     // keepalived restarts its timer at each advert that it rejects, so it must be faster than the fleet.
     let instance = Instance { priority: 250, ..Instance::backup(3, "0.2", &[OTHER_VIP.into()]) };
     let _neighbour = Keepalived::start(&cluster.lab, cluster.lab.node(RS_2.0), &[instance]);
-    cluster.wait_for_output(HOLDER, "status", 0, "shares the VRID but none of the addresses");
+    cluster.wait_for_output(HOLDER, "status", 3, "shares the VRID but none of the addresses");
     assert_vip_stays_on(&clients, HOLDER);
     cluster.power_off(HOLDER);
     clients.wait_until_served_by(STANDBY);
@@ -123,7 +123,7 @@ fn director_serves_when_run_directory_is_full_and_metrics_port_is_in_use() {
         .run_inside(|| TcpListener::bind("127.0.0.1:7402"))
         .expect("it is free");
     cluster.start(STANDBY);
-    cluster.wait_for_output(HOLDER, "status", 0, "cannot listen on listen.metrics");
+    cluster.wait_for_output(HOLDER, "status", 3, "cannot listen on listen.metrics");
     cluster.power_off(HOLDER);
     assert_vip_stays_on(&clients, STANDBY);
     drop(port_blocker);

@@ -109,7 +109,7 @@ fn policy_delayed_waits_for_the_delay_and_reports_remaining_time() {
     fleet.agent_mut(LVS_1.0).start();
     let waiting = wait_for_pending_failback(&fleet, "time");
     assert!((1..=5000).contains(&waiting.remaining_ms), "{waiting:?}");
-    let output = fleet.ctl.run(&["status"]).expect_success();
+    let output = fleet.ctl.run(&["status"]).out;
     assert!(output.contains("failback to lvs-1 in "), "{output}");
     wait_for_holder(&fleet, LVS_1.0);
     // The director cannot have been eligible before it started.

@@ -62,7 +62,7 @@ fn management_outage_is_survived_and_reported_until_it_ends() {
     let warning =
         "lvs-2 does not answer at 10.0.0.102, so the spare path to 192.168.3.102 is in use";
     assert_survives_an_outage(&cluster, warning);
-    cluster.wait_for_output(STANDBY, "status", 0, warning);
+    cluster.wait_for_output(STANDBY, "status", 3, warning);
     cluster.wait_for_output(HOLDER, "doctor", 3, "repair the network of 10.0.0.102");
     wait_for_paths_down(&cluster, 2);
     assert!(clients.downtime(started_at) < started_at.elapsed() / 2);

@@ -42,6 +42,7 @@ fn assert_can_stop_is_accurate(cluster: &mut Cluster, node: &str, survivor: Opti
 #[test]
 fn healthy_fleet_tolerates_one_lost_node_but_not_two() {
     let mut cluster = Cluster::start_fleet("strict", Topology::WithWitness);
+    cluster.wait_for_output(LVS_1.0, "status", 0, "SERVING");
     let status = cluster.ctl(LVS_1.0).run(&["status"]).expect_success();
     assert!(!status.contains("would cause an outage"), "{status}");
     assert_can_stop_is_accurate(&mut cluster, RS_1.0, Some(LVS_1.0));
@@ -57,7 +58,7 @@ fn blocked_lease_port_is_reported_before_it_causes_an_outage() {
         &cluster,
         &["from lvs-1 do not reach rs-1 at UDP", "a failure of lvs-1 or lvs-2"],
     );
-    assert_eq!(cluster.ctl(LVS_1.0).run(&["status"]).code, 0, "it is a warning");
+    assert_eq!(cluster.ctl(LVS_1.0).run(&["status"]).code, 3, "the fleet is degraded");
     let doctor = cluster.ctl(LVS_1.0).run(&["doctor"]).out;
     assert!(doctor.contains("redundancy") && doctor.contains("do not reach rs-1"), "{doctor}");
     assert_can_stop_is_accurate(&mut cluster, LVS_2.0, None);

@@ -123,7 +123,7 @@ fn the_vip_follows_the_postgresql_primary_and_never_a_replica() {
 
     // Wait for `rise` passes, because until then a single failure marks the item as failed.
     site.machine(A).retry_until_ok("[ $(wc -l </tmp/passed) -gt 2 ]");
-    site.machine(A).retry_until_ok("lvsctl status | grep 'next: this may be intended'");
+    site.machine(A).retry_until_ok("lvsctl status >status; grep 'meant to pass on one' status");
 
     site.machine(A).retry_until_ok(
         "psql -U postgres -c 'SELECT pg_sleep(300)' >/dev/null 2>&1 &
@@ -147,4 +147,10 @@ fn the_vip_follows_the_postgresql_primary_and_never_a_replica() {
     postgres(B, "pg_ctl promote");
     site.machine("rs-1").retry_until_ok(&write_query);
     assert_eq!(site.machine(B).run_ok("cat /tmp/held"), "");
+
+    // The old primary has kept running.
+    site.lab.plug(A);
+    site.machine(B).retry_until_ok(
+        "{ lvsctl status >status; [ $? = 3 ]; } && grep 'primary passes on lvs-1 and lvs-2' status",
+    );
 }

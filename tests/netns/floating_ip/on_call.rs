@@ -55,7 +55,7 @@ fn status_of_a_pair_names_each_cause_once_on_one_screen() {
 
     cluster.lab.run_on(A, "ip link set app0 down");
     let cause = "tracked interface app fails on lvs-1: app0 is down";
-    let screen = wait_for_screen(&cluster, 0, "DEGRADED: lvs-2 serves web", Some(cause));
+    let screen = wait_for_screen(&cluster, 3, "DEGRADED: lvs-2 serves web", Some(cause));
     assert_eq!(screen.matches("app0 is down").count(), 1, "{screen}");
     assert!(director_row(&screen, A)[0].starts_with("not ready"), "{screen}");
 

@@ -40,7 +40,7 @@ fn a_slow_script_delays_only_its_own_group_and_a_failure_is_reported() {
     cluster.agents[B].run_subcommand_ok(&["reload"]);
     wait_for_calls(&cluster, B, "web", "BACKUP MASTER");
 
-    for (command, code) in [("status", 0), ("doctor lvs-2", 3), ("events", 0)] {
+    for (command, code) in [("status", 3), ("doctor lvs-2", 3), ("events", 0)] {
         cluster.wait_for_output(
             A,
             command,
@@ -62,7 +62,7 @@ fn mandatory_track_script_moves_the_vip_only_when_script_runner_stays_down() {
         append_config_and_reload(&cluster, &(recording_script("web", "") + item));
     wait_for_calls(&cluster, A, "web", "MASTER");
     cluster.agents[A].append_config("timeout = '6s'\n");
-    cluster.wait_for_output(B, "status", 0, "apply it with `systemctl reload lvs-agent`");
+    cluster.wait_for_output(B, "status", 3, "apply it with `systemctl reload lvs-agent`");
     cluster.agents[A].run_subcommand_ok(&["reload"]);
     runner.stop_with(Signal::SIGKILL);
     std::thread::sleep(Duration::from_secs(1));

@@ -289,7 +289,7 @@ fn scripts_run_as_in_a_root_shell_and_the_agent_keeps_its_sandbox() {
     std::fs::write(machine.host_path("/usr/local/bin/promote"), PRIVILEGED_SCRIPT).unwrap();
     machine.run_ok("chmod 755 /usr/local/bin/promote");
     bench.start_lvsmesh(&SCRIPTS);
-    machine.retry_until_ok("test -e /run/done; lvsctl status");
+    machine.retry_until_ok("test -e /run/done; lvsctl status | grep -E '^(SERVING|DEGRADED)'");
     assert_eq!(machine.run_ok("cat /tmp/state; stat -c %a /run/state"), "master\n644\n");
 
     machine.run_ok(

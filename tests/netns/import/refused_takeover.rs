@@ -45,7 +45,8 @@ fn assert_refused(config: &str, extra_vrrp_keys: &str, cause: &str, revisions: u
         ..document.clone()
     };
     let _ready = fleet.ctl.apply(&on_trial.to_yaml(), &["--wait", "ready"]).expect_success();
-    let _healthy = fleet.ctl.run(&["status"]).expect_success();
+    let status = fleet.ctl.run(&["status"]).out;
+    assert!(["SERVING", "DEGRADED"].iter().any(|it| status.starts_with(it)), "{status}");
     let take = fleet.ctl.run(&["vip", "take", "web"]);
     assert!(take.code == 1 && take.err.contains(cause), "{take:?}");
     let is_tried = revisions > 0;

@@ -87,7 +87,7 @@ fn lossy_link_is_named_until_it_is_repaired_and_moves_nothing() {
     cluster.drop_incoming(LVS_1.0, "udp dport 7401 numgen random mod 100 < 18");
     wait_for_lossy_links(1);
     let warning = "the link to lvs-2 loses packets";
-    cluster.wait_for_output(LVS_2.0, "status", 0, warning);
+    cluster.wait_for_output(LVS_2.0, "status", 3, warning);
     cluster.wait_for_output(LVS_2.0, "doctor --all", 3, warning);
     cluster
         .wait_for_status(LVS_1.0, "nothing has moved", |status| status.vips[0].holder == LVS_1.0);

@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use lvsmesh_core::health::service_health::Level;
-use lvsmesh_proto::internal::status::RaftRole;
+use lvsmesh_proto::internal::status::{RaftRole, Severity};
 use lvsmesh_proto::v1;
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Status as CallStatus};
@@ -58,11 +58,24 @@ fn exit_code_and_reasons(status: &v1::StatusResponse, shows_causes: bool) -> (Ex
         failure.hint.take_if(|_| shows_causes);
         return (Exit::NoQuorum, failure.render());
     }
-    let degraded = render::status::degraded_reasons(status);
+    let mut degraded = render::status::degraded_reasons(status);
+    if degraded.is_empty() {
+        degraded.extend(status.summary.iter().flat_map(summary_reasons));
+    }
     let exit_code = if degraded.is_empty() { Exit::Success } else { Exit::Degraded };
     let is_down = status.summary.as_ref().is_some_and(|it| it.state == Level::Down.name());
     let label = if is_down { Level::Down } else { Level::Degraded }.name();
     (exit_code, degraded.iter().map(|line| format!("{label}: {line}\n")).collect())
+}
+
+/// Returns at least one line if the first line of the status reports a fault.
+fn summary_reasons(summary: &v1::Summary) -> Vec<String> {
+    if ![Level::Degraded, Level::Unknown, Level::Down].iter().any(|it| it.name() == summary.state) {
+        return Vec::new();
+    }
+    let faults = summary.causes.iter().filter(|cause| cause.severity() != Some(Severity::Note));
+    let lines: Vec<String> = faults.map(|cause| cause.what.clone()).collect();
+    if lines.is_empty() { vec![summary.headline.clone()] } else { lines }
 }
 
 pub(crate) async fn fetch_status(client: &Client) -> Result<v1::StatusResponse, Failure> {
@@ -178,6 +191,30 @@ mod tests {
         assert!(text.contains("hint: ") && !text.contains("IPVS"), "{text}");
         status.services.push(v1::ServiceStatus::default());
         assert!(exit_code_and_reasons(&status, false).1.contains("IPVS"));
+    }
+
+    #[test]
+    fn exit_code_follows_the_first_line() {
+        let exit_code = |state: &str, severities: &[Severity]| {
+            let cause = |severity: &Severity| v1::Cause {
+                weight: severity.name().to_owned(),
+                what: format!("some {}", severity.name()),
+                ..v1::Cause::default()
+            };
+            let causes = severities.iter().map(cause).collect();
+            let summary = Some(v1::Summary { state: state.into(), headline: "web".into(), causes });
+            let status = v1::StatusResponse { quorum: true, summary, ..Default::default() };
+            exit_code_and_reasons(&status, true)
+        };
+        assert_eq!(exit_code("serving", &[Severity::Note]), (Exit::Success, String::new()));
+        assert_eq!(exit_code("empty", &[]), (Exit::Success, String::new()));
+        assert_eq!(
+            exit_code("degraded", &[Severity::Trouble, Severity::Note]),
+            (Exit::Degraded, "degraded: some trouble\n".to_owned())
+        );
+        for state in ["degraded", "unknown", "down"] {
+            assert_eq!(exit_code(state, &[]).0, Exit::Degraded, "{state}");
+        }
     }
 
     #[test]
