@@ -7,13 +7,17 @@ mod reads;
 mod server;
 mod traffic;
 
+use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::{Stream, TryStreamExt as _, future};
+use lvsmesh_core::fleet::api_addresses::is_closed_to_api;
 use lvsmesh_proto::internal::v1::peer_server::PeerServer;
 use lvsmesh_proto::v1::control_server::ControlServer;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::server::TlsStream;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
@@ -169,8 +173,8 @@ impl Api {
         let serve_tcp = async {
             let main_server = server(builder(), authorization.clone())
                 .add_service(peer_with_limit(MAX_PEER_REQUEST_LEN));
+            let incoming = connections_outside_vips(self.listener, &handles);
             let Some(credentials) = credentials else {
-                let incoming = incoming_connections::connections(self.listener);
                 return main_server
                     .serve_with_incoming_shutdown(incoming, shutdown.cancelled())
                     .await;
@@ -180,9 +184,10 @@ impl Api {
                     peer_with_limit(server::anonymous_callers::MAX_REQUEST_LEN.into()),
                 );
             let incoming =
-                incoming_connections::tls_connections(self.listener, credentials.clone(), |from| {
+                incoming_connections::tls_connections(incoming, credentials.clone(), |from| {
                     is_member_address(&handles, from)
                 });
+            let incoming = incoming.inspect_ok(|connection| record_operator(&handles, connection));
             let (certified, anonymous) = server::anonymous_callers::split(incoming);
             let serve_anonymous =
                 anonymous_server.serve_with_incoming_shutdown(anonymous, shutdown.cancelled());
@@ -193,6 +198,31 @@ impl Api {
             }
         };
         tokio::try_join!(serve_tcp, serve_local).map(drop).map_err(ServerError::Serve)
+    }
+}
+
+/// Returns the accepted connections, and closes those that arrive at a VIP before anything is read or sent. A listener
+/// that `listen.grpc` binds to one address accepts all of its connections.
+fn connections_outside_vips(
+    listener: TcpListener,
+    handles: &Handles,
+) -> impl Stream<Item = Result<TcpStream, Infallible>> + use<> {
+    let is_wildcard = listener.local_addr().is_ok_and(|address| address.ip().is_unspecified());
+    let fleet = handles.fleet.clone();
+    incoming_connections::connections(listener).try_filter(move |connection| {
+        let Ok(local) = connection.local_addr() else { return future::ready(false) };
+        let is_closed =
+            is_wildcard && is_closed_to_api(&fleet.applied_state(), fleet.identity.id, local.ip());
+        if is_closed {
+            tracing::debug!(%local, "closed a connection to the API at a VIP");
+        }
+        future::ready(!is_closed)
+    })
+}
+
+fn record_operator(handles: &Handles, connection: &TlsStream<TcpStream>) {
+    if let Some([certificate, ..]) = connection.get_ref().1.peer_certificates() {
+        handles.doctor.roleless_operators.record(&handles.fleet.identity.fleet, certificate);
     }
 }
 

@@ -12,6 +12,7 @@ mod large_packets;
 pub(crate) mod listen_addresses;
 mod other_agents;
 pub(crate) mod own_addresses;
+pub(crate) mod roleless_operators;
 mod routes;
 pub(crate) mod state_consistency;
 mod sysctl_files;

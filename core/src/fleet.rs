@@ -1,5 +1,6 @@
 //! The fleet's members: who votes, who a peer is, and how voters reach each other.
 
+pub mod api_addresses;
 pub mod fleet_id;
 pub mod membership;
 pub mod node_down;

@@ -17,6 +17,7 @@ pub(crate) mod diff;
 pub mod firewall_marks;
 pub mod forwarding;
 pub mod hash_schedulers;
+pub mod ip_forwarding;
 pub mod ipvs_settings;
 mod ipvs_table;
 mod left_behind;

@@ -17,6 +17,7 @@ mod historical_state;
 mod history;
 mod idempotency;
 mod initial_health;
+mod ip_forward;
 mod journal_merge;
 mod local_health_overlay;
 mod local_journal;
@@ -92,6 +93,8 @@ pub struct State {
     /// The current document and earlier revisions.
     history: History,
     cluster_version: u32,
+    /// Whether the fleet had NAT when it reached cluster version 11: see [`Self::ip_forward`].
+    inherits_full_forwarding: bool,
     members: Arc<BTreeMap<NodeId, Member>>,
     /// Recently removed members, oldest first.
     former_members: VecDeque<Member>,
@@ -147,6 +150,7 @@ impl Default for State {
             recent_changes: Arc::default(),
             history: History::default(),
             cluster_version: FIRST_VERSION,
+            inherits_full_forwarding: false,
             members: Arc::default(),
             former_members: VecDeque::new(),
             next_node_id: 1,

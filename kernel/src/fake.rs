@@ -181,6 +181,8 @@ impl Kernel for FakeKernel {
                 .iter()
                 .filter_map(|name| Some((name.clone(), *state.sysctls.get(name)?)))
                 .collect(),
+            // The fake has no routes to real servers.
+            reply_sysctls: BTreeSet::new(),
             marks: if scope.marks {
                 state.marks.clone()
             } else {

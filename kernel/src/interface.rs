@@ -7,6 +7,7 @@ pub(crate) mod ipv6_uplinks;
 pub(crate) mod machine_addresses;
 pub(crate) mod machine_macs;
 pub(crate) mod prefixed_vips;
+pub(crate) mod reply_routes;
 
 use std::collections::BTreeMap;
 use std::io;

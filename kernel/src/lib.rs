@@ -63,6 +63,7 @@ pub use vip_probe::syn::send_syn;
 pub use error::{Errno, KernelError, ipvs_missing};
 use lvsmesh_core::kernel_diff::ConntrackRules;
 use lvsmesh_core::kernel_diff::forwarding::{link_sysctls, redirect_sysctls};
+use lvsmesh_core::kernel_diff::ip_forwarding::NatReplies;
 use lvsmesh_core::kernel_diff::ipvs_settings::WantedGlobals;
 use lvsmesh_core::kernel_diff::{
     Action, Address, NodePlan, Observed, Owned, ServiceKey, ServiceSpec, Sysctl, Table,
@@ -88,6 +89,8 @@ pub struct Scope {
     /// Addresses for which to read the `accept_redirects` sysctl of each interface whose subnet contains them. See
     /// [`redirect_sysctls`].
     pub redirects: BTreeSet<IpAddr>,
+    /// The NAT replies for which to find [`Observed::reply_sysctls`].
+    pub nat_replies: NatReplies,
     /// Whether to read tunnel devices, policy rules and routes.
     pub paths: bool,
     /// Limits the routes to these tables and those that lvsmesh's rules name, because the main table may be huge.
@@ -119,6 +122,7 @@ impl Scope {
                 .chain(tunnel_sysctls)
                 .collect(),
             redirects: paths.ipv6_ends(),
+            nat_replies: plan.director.nat_replies.clone(),
             paths: !paths.is_empty() || !owned.paths.is_empty(),
             route_tables: Some(
                 paths.routes.union(&owned.paths.routes).map(|it| it.table).collect(),

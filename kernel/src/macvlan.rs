@@ -113,6 +113,12 @@ impl Device {
     }
 }
 
+/// Returns the index of the parent interface, if `name` is a [`Device::name`].
+pub(crate) fn parent_index(name: &str) -> Option<u32> {
+    let (_, index) = name.strip_prefix(PREFIX)?.split_once('-')?;
+    u32::from_str_radix(index, 16).ok()
+}
+
 /// Removes all of lvsmesh's macvlan devices except those in `kept`.
 ///
 /// # Errors

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lvsmesh_core::kernel_diff::ip_forwarding::{Family, reply_sysctls, site_sysctls};
 use lvsmesh_core::kernel_diff::{
     Action, Globals, HostAction, MarksAction, Observed, ServiceKey, ServiceSpec, Sysctl, Table,
 };
@@ -10,6 +11,7 @@ use lvsmesh_core::kernel_diff::{ConntrackRules, IPV6_FORWARDING_SYSCTL, advertis
 use crate::address::Addresses;
 use crate::error::{Errno, KernelError};
 use crate::interface::ipv6_uplinks;
+use crate::interface::reply_routes::ReplyRoutes;
 use crate::ipvs::Ipvs;
 use crate::socket_listing::VrrpDaemons;
 use crate::{Kernel, Scope, conntrack, fou, nft, sysctl, tunnels_and_routes};
@@ -22,6 +24,7 @@ pub struct Linux {
     ipvs: Option<Ipvs>,
     vrrp_daemons: VrrpDaemons,
     nft_tables: nft::table_watch::TableWatch,
+    reply_routes: ReplyRoutes,
 }
 
 impl Linux {
@@ -36,6 +39,7 @@ impl Linux {
             ipvs: None,
             vrrp_daemons: VrrpDaemons::default(),
             nft_tables: nft::table_watch::TableWatch::default(),
+            reply_routes: ReplyRoutes::default(),
         })
     }
 
@@ -72,6 +76,34 @@ impl Linux {
             Err(error) => Err(error),
         }
     }
+
+    fn find_reply_sysctls(
+        &mut self,
+        scope: &Scope,
+        observed: &Observed,
+    ) -> Result<BTreeSet<Sysctl>, KernelError> {
+        let interfaces = self
+            .reply_routes
+            .interfaces(&scope.nat_replies, &observed.addresses)
+            .map_err(|error| {
+                KernelError::from_io("look up", "the routes to the real servers".to_owned(), &error)
+            })?;
+        if interfaces.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let has_force_forwarding = sysctl::read(&Family::Ipv6.interface_sysctl("all"))?.is_some();
+        Ok(reply_sysctls(&interfaces, has_force_forwarding))
+    }
+}
+
+/// Adds the values of those sysctls that exist to `observed`.
+fn read_sysctls(names: BTreeSet<Sysctl>, observed: &mut Observed) -> Result<(), KernelError> {
+    for name in names {
+        if let Some(value) = sysctl::read(&name)? {
+            observed.sysctls.insert(name, value);
+        }
+    }
+    Ok(())
 }
 
 impl Kernel for Linux {
@@ -120,11 +152,10 @@ impl Kernel for Linux {
         if scope.conntrack {
             observed.conntrack = nft::conntrack::read_table().await;
         }
-        for name in &scope.sysctls_to_read(&observed.addresses) {
-            if let Some(value) = sysctl::read(name)? {
-                observed.sysctls.insert(name.clone(), value);
-            }
-        }
+        observed.reply_sysctls = self.find_reply_sysctls(scope, &observed)?;
+        let names = &scope.sysctls_to_read(&observed.addresses) | &observed.reply_sysctls;
+        read_sysctls(names, &mut observed)?;
+        read_sysctls(site_sysctls(&observed), &mut observed)?;
         if observed.sysctls.get(&Sysctl(IPV6_FORWARDING_SYSCTL.to_owned())) == Some(&0) {
             let uplinks = ipv6_uplinks::read().map_err(|error| {
                 KernelError::from_io("list", "the IPv6 routes and addresses".to_owned(), &error)

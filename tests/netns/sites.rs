@@ -3,6 +3,7 @@
 mod bonds;
 mod ipv6_only;
 mod link_local;
+mod nat_forwarding;
 mod obstacles;
 mod rhel8;
 mod router;

@@ -70,7 +70,7 @@ impl CertificateAuthority {
 
     #[must_use]
     pub fn issue_operator(&self, directory: &Path, name: &str) -> CertificateFiles {
-        self.issue(directory, "operator", name, None, None)
+        self.issue(directory, "operator", name, None, Some("lvsmesh:role/admin"))
     }
 
     #[must_use]

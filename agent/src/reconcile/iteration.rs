@@ -17,6 +17,7 @@ use lvsmesh_core::kernel_diff::CONNTRACK_TABLE;
 use lvsmesh_core::kernel_diff::ConntrackAction;
 use lvsmesh_core::kernel_diff::firewall_marks::TABLE as MARK_TABLE;
 use lvsmesh_core::kernel_diff::hash_schedulers::RestingWeights;
+use lvsmesh_core::kernel_diff::ip_forwarding::follows_routes;
 use lvsmesh_core::kernel_diff::{
     Action, Destination, Extent, NodePlan, Observed, Op, Owned, Plan, ServiceKey, TableAction,
     arp_fault, diff_within, real_server_fault,
@@ -357,8 +358,10 @@ impl<K: Kernel> RoundRunner<K> {
         }
         let plan = &self.restricted_plan(state);
         let work = diff_within(&compared_services, &observed, plan, &self.owned);
+        let repairs =
+            work.ops.iter().filter(|op| !follows_routes(&op.action, &self.owned)).collect();
         self.persist_ownership(&work.record)?;
-        self.detect_drift(&work.ops);
+        self.detect_drift(repairs);
 
         let is_dual_role = acts_in_both_roles(member, plan);
         if let Some(guard) = &self.guard {
@@ -579,13 +582,13 @@ impl<K: Kernel> RoundRunner<K> {
     }
 
     /// Logs and counts as drift each operation in `ops` that is due neither to a plan change nor to an earlier failure.
-    fn detect_drift(&mut self, ops: &[Op]) {
+    fn detect_drift(&mut self, ops: Vec<&Op>) {
         let Some(last) = self.last_round.as_ref().filter(|_| self.pending_plan_change.is_none())
         else {
             return;
         };
         let drifted: Vec<&Op> =
-            ops.iter().filter(|op| !last.remaining_actions.contains(&op.action)).collect();
+            ops.into_iter().filter(|op| !last.remaining_actions.contains(&op.action)).collect();
         let Some(latest) = drifted.last() else { return };
         let lines = drifted.iter().map(|op| format!("{} ({})", op.action, op.reason));
         for drift in truncate_lines(lines) {

@@ -81,11 +81,9 @@ impl TableCache {
     }
 
     /// Caches an observation. Its table is `None` if the table is unknown or the kernel has none.
-    pub(super) fn store(&mut self, observed: Observed) {
-        let Observed { table, addresses, sysctls, globals, paths, marks, conntrack } = observed;
-        self.table = table;
-        self.non_table_state =
-            Some(Observed { table: None, addresses, sysctls, globals, paths, marks, conntrack });
+    pub(super) fn store(&mut self, mut observed: Observed) {
+        self.table = observed.table.take();
+        self.non_table_state = Some(observed);
     }
 
     /// Reads the kernel state. The cached table moves into the result until the caller returns it with [`Self::store`],

@@ -14,7 +14,9 @@ use crate::pki::join_token::JoinToken;
 use crate::pki::key_store::{CertificateBundle, KeyStore};
 use crate::raft::initial_log::FIRST_NODE;
 
-const INITIAL_TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
+/// Short, because a director gets the CA's key.
+const DIRECTOR_TOKEN_LIFETIME: Duration = Duration::from_secs(2 * 60 * 60);
+const REAL_SERVER_TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 const INITIAL_TOKEN_USES: u32 = 10;
 
 /// A join token that `init` creates, for adding machines to the new fleet.
@@ -53,7 +55,9 @@ pub(super) fn create_ca_and_tokens(
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let mut invitations = Vec::new();
-    for role in [Role::Director, Role::RealServer] {
+    for (role, lifetime) in
+        [(Role::Director, DIRECTOR_TOKEN_LIFETIME), (Role::RealServer, REAL_SERVER_TOKEN_LIFETIME)]
+    {
         let join_token = JoinToken::generate(pin).map_err(BootstrapError::Random)?;
         let record = Token {
             id: join_token.id.clone(),
@@ -61,7 +65,7 @@ pub(super) fn create_ca_and_tokens(
             roles: BTreeSet::from([role]),
             uses: INITIAL_TOKEN_USES,
             is_shared: false,
-            end_ms: millis(now + INITIAL_TOKEN_LIFETIME),
+            end_ms: millis(now + lifetime),
             names: String::new(),
             from: None,
             author: format!("local/{}", config.name),

@@ -63,7 +63,8 @@ fn join_commands(machine: &Machine, shared: &SharedOptions, invitations: &[Invit
         let options = shared_arguments(shared, *role);
         text += &format!("\n# {role_name}\nlvs-agent join {address} --token {ticket}{options}\n");
     }
-    text + "\nEach token is valid for one day and ten machines; `lvsctl token create` creates more.\n"
+    text + "\nThe directors' token is valid for two hours and the other for one day, each for ten machines.\n\
+            `lvsctl token create` creates more.\n"
 }
 
 /// Returns the options for a machine of `role` as shell words, each after a space.

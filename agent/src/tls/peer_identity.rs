@@ -37,7 +37,7 @@ pub struct Peer {
 pub enum PeerKind {
     /// A machine's agent.
     Node,
-    /// A user or program that manages the fleet. A certificate without a role grants the admin role.
+    /// A user or program that manages the fleet. A certificate without a role grants the viewer role.
     Operator(OperatorRole),
 }
 
@@ -142,7 +142,7 @@ impl Peer {
         };
         let kind = match (peer.kind, uris(has_lvsmesh_scheme).as_slice()) {
             (PeerKind::Node, _) => PeerKind::Node,
-            (admin @ PeerKind::Operator(_), []) => admin,
+            (viewer @ PeerKind::Operator(_), []) => viewer,
             (PeerKind::Operator(_), [uri]) => {
                 let role = uri.strip_prefix(ROLE_URI_PREFIX).and_then(OperatorRole::named);
                 PeerKind::Operator(role.ok_or_else(|| PeerError::Role { uri: (*uri).to_owned() })?)
@@ -159,8 +159,7 @@ impl Peer {
         let (fleet, kind, name) = (parts.next()?, parts.next()?, parts.next()?);
         let kind = match kind {
             "node" => PeerKind::Node,
-            // As every certificate that was made before there were roles.
-            "operator" => PeerKind::Operator(OperatorRole::Admin),
+            "operator" => PeerKind::Operator(OperatorRole::Viewer),
             _ => return None,
         };
         let is_valid = parts.next().is_none() && !fleet.is_empty() && !name.is_empty();
@@ -177,6 +176,12 @@ pub(crate) fn node_certificate(peer: &Peer, der: &[u8]) -> NodeCertificate {
     NodeCertificate { name: peer.name.clone(), key: fingerprint_of(der).unwrap_or_default(), node }
 }
 
+/// Whether an operator's valid certificate has a role URI.
+pub(crate) fn names_role(der: &[u8]) -> bool {
+    let is_role = |name: &San| matches!(name, San::Uri(uri) if has_lvsmesh_scheme(uri));
+    subject_alt_names(der).is_ok_and(|names| names.iter().any(is_role))
+}
+
 /// Whether the certificate has expired at `unix_ms`.
 pub(crate) fn has_expired(der: &[u8], unix_ms: u64) -> bool {
     let not_after =
@@ -185,7 +190,7 @@ pub(crate) fn has_expired(der: &[u8], unix_ms: u64) -> bool {
 }
 
 /// Whether the URI has the `lvsmesh:` scheme, in any case. A misspelt role URI must be rejected rather than ignored,
-/// because a certificate without a role grants full access.
+/// so that its owner does not silently get another role.
 fn has_lvsmesh_scheme(uri: &str) -> bool {
     uri.get(..LVSMESH_URI_SCHEME.len())
         .is_some_and(|scheme| scheme.eq_ignore_ascii_case(LVSMESH_URI_SCHEME))

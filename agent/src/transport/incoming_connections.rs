@@ -49,7 +49,7 @@ pub(crate) fn connections(
 /// Returns the stream of TLS connections whose client certificate is from the fleet's CA. With the built-in CA, clients
 /// without a certificate are accepted too. Handshakes are reserved for the addresses that pass `is_member`.
 pub(crate) fn tls_connections(
-    listener: TcpListener,
+    connections: impl Stream<Item = Result<TcpStream, Infallible>>,
     credentials: Credentials,
     is_member: impl Fn(IpAddr) -> bool,
 ) -> impl Stream<Item = Result<TlsStream<TcpStream>, Infallible>> {
@@ -61,7 +61,7 @@ pub(crate) fn tls_connections(
         let slot = slot.or_else(|| shared.acquire(from))?;
         Some(tokio::spawn(handshake(credentials.clone(), connection, slot)))
     };
-    connections(listener)
+    connections
         .filter_map(move |Ok(connection)| future::ready(start_handshake(connection)))
         // More than there are slots, so that accepting never waits for a slow client.
         .buffer_unordered(3 * MAX_CONCURRENT_HANDSHAKES)
@@ -139,7 +139,7 @@ mod tests {
         let server = Credentials::load(&server_files, "lvs-1").unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let mut incoming = pin!(tls_connections(listener, server.clone(), |_| false));
+        let mut incoming = pin!(tls_connections(connections(listener), server.clone(), |_| false));
 
         let renew = |files: &crate::config::TlsFiles, credentials: &Credentials| {
             let uri = format!("spiffe://web/{}", credentials.own);
@@ -174,7 +174,8 @@ mod tests {
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let mut incoming = pin!(tls_connections(listener, load(&fleet_ca, "lvs-1"), |_| false));
+        let mut incoming =
+            pin!(tls_connections(connections(listener), load(&fleet_ca, "lvs-1"), |_| false));
         let untrusted = load(&other_ca, "lvs-2");
         let _stalled = TcpStream::connect(address).await.unwrap();
         let client = load(&fleet_ca, "lvs-2");
@@ -197,7 +198,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let member = load("lvs-2").client_config();
-        let incoming = tls_connections(listener, load("lvs-1"), move |from| from == address.ip());
+        let incoming =
+            tls_connections(connections(listener), load("lvs-1"), move |from| from == address.ip());
         tokio::spawn(incoming.collect::<Vec<_>>());
         let mut stalled = Vec::new();
         for source in 0..MAX_CONCURRENT_HANDSHAKES {
@@ -218,7 +220,8 @@ mod tests {
         for (is_member, limit) in [(false, 256), (true, 512)] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap();
-            let incoming = tls_connections(listener, load("lvs-1"), move |_| is_member);
+            let incoming =
+                tls_connections(connections(listener), load("lvs-1"), move |_| is_member);
             let (sender, mut accepted) = tokio::sync::mpsc::unbounded_channel();
             tokio::spawn(incoming.map(move |it| sender.send(it).is_ok()).count());
             let started_at = std::time::Instant::now();

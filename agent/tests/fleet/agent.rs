@@ -170,7 +170,7 @@ impl Fleet {
     }
 
     pub(crate) fn issue_operator_certificate(&self, name: &str) -> Credentials {
-        self.issue_certificate(&[&format!("spiffe://{}/operator/{name}", self.name)])
+        self.issue_operator_with_role(name, "admin")
     }
 
     /// Issues an operator certificate that includes `role`.

@@ -36,7 +36,7 @@ fn assert_permission_denied<T: std::fmt::Debug>(result: Result<T, Status>, expec
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn external_certificate_roles_apply_on_every_agent_and_default_to_admin() {
+async fn external_certificate_roles_apply_on_every_agent() {
     let fleet = Fleet::with_external_ca().await;
     let n1 = fleet.start_first_agent("n1", &["director"]).await;
     let n2 = fleet.start_joined_agent("n2", &["realserver"], &n1).await;
@@ -84,6 +84,21 @@ async fn external_certificate_roles_apply_on_every_agent_and_default_to_admin() 
         "operator/eve has the role operator",
     );
     assert_eq!(server.apply(forwarded_request(None)).await.unwrap().into_inner().revision, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn init_gives_the_director_token_two_hours_and_the_other_a_day() {
+    const HOUR_MS: u64 = 60 * 60 * 1000;
+
+    let fleet = Fleet::with_builtin_ca("720h").await;
+    let (n1, _) = builtin_ca::init_fleet_with_tokens(&fleet).await;
+    let listed = n1.local_control().list_tokens(v1::ListTokensRequest {}).await.unwrap();
+    let now_ms = lvsmesh_kernel::clock::unix_ms();
+    let hours_left = |role: &str| {
+        let token = listed.get_ref().tokens.iter().find(|it| it.roles == [role]);
+        (token.unwrap().end_unix_ms - now_ms).div_ceil(HOUR_MS)
+    };
+    assert_eq!(["director", "realserver"].map(hours_left), [2, 24]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,7 +14,8 @@ use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
 use crate::model::ipvs::setting_named;
-use crate::model::{Connections, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts, text};
+use crate::model::{Connections, IpForward, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts, text};
+use crate::version::Feature;
 
 settings! {
     IPVS, SETTINGS: Ipvs { timeouts, sync, sysctls }
@@ -26,6 +27,11 @@ settings! {
     Key::new("notrack", Kind::Boolean,
         "Lets FINs and resets pass a director's firewall that drops invalid packets, as ufw and firewalld do. Implied \
          by `source_nat`").defaults_to(literal!(false)) => notrack.omit_default();
+    Key::new("ip_forward", Kind::Word(&IP_FORWARD),
+        "Where directors with a NAT service turn on IP forwarding: on the interfaces towards the real servers, or on \
+         all, as real servers need if they reach other networks through the directors")
+        .default("as `replies`, or as `all` in a fleet that had NAT before cluster version 11")
+        => ip_forward.since(Feature::NARROW_FORWARDING);
 }
 
 settings! {
@@ -69,6 +75,13 @@ pub(crate) const CONNECTIONS: Keywords<Connections> = Keywords {
     planned: &[],
 };
 
+const IP_FORWARD: Keywords<IpForward> = Keywords {
+    noun: "forwarding scope",
+    all: &IpForward::ALL,
+    name: IpForward::name,
+    planned: &[],
+};
+
 pub(crate) const PROFILE: Keywords<SysctlProfile> = Keywords {
     noun: "sysctl profile",
     all: &SysctlProfile::ALL,
@@ -89,7 +102,7 @@ pub(super) const SYNC_TTL: RangeInclusive<u64> = 1..=255;
 /// Valid sync message sizes in bytes, up to the maximum UDP payload over IPv4.
 pub const SYNC_MAXLEN: RangeInclusive<u64> = 1..=65_507;
 
-enum_fields!(Connections: CONNECTIONS);
+enum_fields!(Connections: CONNECTIONS, IpForward: IP_FORWARD);
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Ipvs {
     let mut map = Map::open(at, &IPVS, faults);

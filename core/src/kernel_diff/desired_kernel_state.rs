@@ -8,6 +8,7 @@ use super::addresses_and_sysctls::{Sysctl, Want};
 use super::conntrack::ConntrackRules;
 use super::firewall_marks::Marks;
 use super::forwarding::{GuePort, Paths, Route, Rule, Tunnel};
+use super::ip_forwarding::NatReplies;
 use super::ipvs_settings::WantedGlobals;
 use super::ipvs_table::{ServiceKey, Table};
 use crate::model::Vip;
@@ -57,6 +58,8 @@ pub struct DirectorSettings {
     pub addresses: BTreeSet<IpAddr>,
     /// For each routed VIP group, the addresses that this node forwards and the services on each.
     pub routed: BTreeMap<String, BTreeMap<IpAddr, BTreeSet<ServiceKey>>>,
+    /// The NAT replies to forward. Empty if [`sysctls`](Self::sysctls) turn on forwarding for all interfaces.
+    pub nat_replies: NatReplies,
 }
 
 impl DirectorSettings {

@@ -4,6 +4,7 @@ pub(crate) mod addresses_and_sysctls;
 mod conntrack;
 pub(crate) mod firewall_marks;
 pub(crate) mod forwarding;
+mod ip_forwarding;
 pub(crate) mod ipvs_settings;
 pub(crate) mod ipvs_table;
 pub(crate) mod nft_table;

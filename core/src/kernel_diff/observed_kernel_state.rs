@@ -19,6 +19,8 @@ pub struct Observed {
     pub addresses: BTreeSet<Address>,
     /// Values of the sysctls that plans name.
     pub sysctls: BTreeMap<Sysctl, i64>,
+    /// The sysctls that make this machine forward the plan's NAT replies. They follow from its routes and its kernel.
+    pub reply_sysctls: BTreeSet<Sysctl>,
     /// The global IPVS settings. `None` if the kernel has no IPVS or they were not read.
     pub globals: Option<Globals>,
     /// Tunnel endpoints and NAT return routes.

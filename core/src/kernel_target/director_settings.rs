@@ -7,9 +7,11 @@ use std::time::Duration;
 use super::connection_expiry::{EXPIRE_NODEST_CONN, expires_connections_by_default};
 use super::conntrack_rules::conntrack_rules;
 use super::directors_in_pools::must_not_receive_sync;
+use super::forwarding_setup::NatSettings;
 use super::holdings::GroupRoles;
 use super::ipvs_table::service_key;
 use crate::kernel_diff::firewall_marks::{MarkRule, Marks};
+use crate::kernel_diff::ip_forwarding::NatReplies;
 use crate::kernel_diff::ipvs_settings::{SyncDaemon, SyncRole, Timeout, WantedGlobals};
 use crate::kernel_diff::{DirectorSettings, RealServerConfig, Sysctl, Want, arp_sysctls};
 use crate::model::OnFailure;
@@ -63,7 +65,7 @@ pub(super) fn plan_director_settings(
     state: &State,
     roles: &GroupRoles,
     real_server_config: &RealServerConfig,
-    nat_sysctls: &BTreeMap<Sysctl, Want>,
+    nat: &NatSettings,
 ) -> DirectorSettings {
     let mut director = settings_from_document(state.document(), roles);
     if let Some(daemon) = &mut director.globals.daemon
@@ -95,7 +97,8 @@ pub(super) fn plan_director_settings(
         }
         director.routed.insert(vip.name.clone(), table);
     }
-    director.sysctls.extend(nat_sysctls.iter().map(|(name, want)| (name.clone(), *want)));
+    director.sysctls.extend(nat.sysctls.clone());
+    director.nat_replies.clone_from(&nat.replies);
     // A return route through a local address does not work. The node therefore has the gateway address only while it
     // holds that group, when it needs no return route.
     for route in &real_server_config.paths.routes {
@@ -199,6 +202,7 @@ fn settings_from_document(document: &Document, roles: &GroupRoles) -> DirectorSe
         conntrack,
         addresses,
         routed: BTreeMap::new(),
+        nat_replies: NatReplies::default(),
     }
 }
 

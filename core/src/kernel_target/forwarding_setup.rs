@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `dr` | VIP on `lo`, and for IPv4 the ARP sysctls | nothing |
 //! | `tunnel` | as for `dr`, plus a tunnel device (and a UDP port for GUE) | nothing |
-//! | `nat` | with `gateway`: policy rules for replies via the inside VIP; IPv6 redirects ignored | IP forwarding on, IPv4 redirects off |
+//! | `nat` | with `gateway`: policy rules for replies via the inside VIP; IPv6 redirects ignored | IP forwarding for replies, IPv4 redirects off |
 //! | `nat` with `source_nat` | nothing | as for `nat`, plus `conntrack` and the rules of `conntrack_rules.rs` |
 //!
 //! The director must not send redirects. If a client is on the real servers' network, the reply leaves by the interface
@@ -26,17 +26,18 @@
 //! - `nat` with neither: replies must go to the holder while the machine is a standby, and to the clients while it is
 //!   the holder. Static routes cannot do both, so the real server gets no traffic and the status gives the reason.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use super::document_index::DocumentIndex;
 use super::holdings::GroupRoles;
 use crate::kernel_diff::forwarding::{GuePort, Paths, Route, Rule, TABLES, Tunnel, TunnelKind};
-use crate::kernel_diff::{CONNTRACK_SYSCTL, IPV6_FORWARDING_SYSCTL};
-use crate::kernel_diff::{RealServerConfig, Sysctl, Want};
+use crate::kernel_diff::ip_forwarding::{Family, NatReplies};
+use crate::kernel_diff::{CONNTRACK_SYSCTL, RealServerConfig, Sysctl, Want};
 use crate::model::{
-    Document, Encapsulation, Forwarding, Member, Pool, PortRange, RealServer, Service,
-    TunnelChecksum, Vip,
+    Document, Encapsulation, Forwarding, IpForward, MAIN_TABLE, Member, Pool, PortRange,
+    RealServer, Service, TunnelChecksum, Vip,
 };
 use crate::state::State;
 
@@ -149,40 +150,59 @@ pub(super) fn uses_nat<'a>(
     pools.any(|pool| state.real_servers(pool).iter().any(is_nat))
 }
 
-/// Returns the sysctls that a director needs to forward NAT connections. Standbys set them too, so they can take over
-/// immediately.
-pub(super) fn nat_sysctls(
+/// What a director needs to forward NAT connections.
+#[derive(Clone, Debug, Default)]
+pub(super) struct NatSettings {
+    pub(super) sysctls: BTreeMap<Sysctl, Want>,
+    pub(super) replies: NatReplies,
+}
+
+/// Returns a director's settings for NAT. Standbys have them too, so they can take over immediately.
+pub(super) fn nat_settings(
     state: &State,
     document_index: &DocumentIndex<'_>,
     roles: &GroupRoles,
-) -> BTreeMap<Sysctl, Want> {
+) -> NatSettings {
     let document = state.document();
     let mut sysctls = BTreeMap::new();
+    let (mut servers, mut gateways) = (BTreeSet::new(), BTreeSet::new());
     for (index, service) in document.services.iter().enumerate() {
         let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
-        if roles.excludes(vip)
-            || !uses_nat(state, service, document_index.pool_and_sorry_pools(pool))
-        {
+        let pools = || document_index.pool_and_sorry_pools(pool);
+        if roles.excludes(vip) || !uses_nat(state, service, pools()) {
             continue;
         }
         let mut require = |name: String, value| sysctls.insert(Sysctl(name), Want::Exactly(value));
         if service.source_nat {
             require(CONNTRACK_SYSCTL.into(), 1);
         }
-        if service.served(vip).any(|address| address.is_ipv4()) {
-            require("net/ipv4/ip_forward".into(), 1);
+        let gateway_group = service.gateway.as_ref().and_then(|name| document.vip(name));
+        let families: BTreeSet<Family> = service.served(vip).map(Family::of).collect();
+        if families.contains(&Family::Ipv4) {
             require("net/ipv4/conf/all/send_redirects".into(), 0);
-            let gateway_group: Option<&Vip> =
-                service.gateway.as_ref().and_then(|name| document.vip(name));
-            for interface in
-                [Some(vip), gateway_group].into_iter().flatten().map(|vip| &vip.interface)
-            {
+            for Vip { interface, .. } in [Some(vip), gateway_group].into_iter().flatten() {
                 require(format!("net/ipv4/conf/{interface}/send_redirects"), 0);
             }
         }
-        if service.served(vip).any(|address| address.is_ipv6()) {
-            require(IPV6_FORWARDING_SYSCTL.into(), 1);
+        for family in families {
+            match state.ip_forward() {
+                IpForward::All => _ = require(family.global_sysctl().0, 1),
+                IpForward::Replies => {
+                    let translated = pools()
+                        .flat_map(|pool| state.real_servers(pool))
+                        .filter(|server| service.forwarding_to(server) == Forwarding::Nat)
+                        .map(|server| server.address);
+                    servers.extend(translated.filter(|address| Family::of(*address) == family));
+                    gateways.extend(gateway_group.map(|group| (family, group.interface.clone())));
+                }
+            }
         }
     }
-    sysctls
+    let groups = document.held().filter(|vip| !servers.is_empty() && !roles.excludes(vip));
+    let holder_routes = groups
+        .flat_map(|vip| vip.holder_routes(&[]))
+        .filter(|route| route.table == MAIN_TABLE && !route.blackhole)
+        .collect();
+    let replies = NatReplies { servers: Arc::new(servers), gateways, holder_routes };
+    NatSettings { sysctls, replies }
 }

@@ -13,6 +13,7 @@ pub use self::hand_back::hand_back;
 pub use self::preview::{Preview, preview};
 use super::directors_in_pools::must_not_receive_sync;
 use super::explain::service_keys;
+use crate::kernel_diff::ip_forwarding::NatReplies;
 use crate::kernel_diff::ipvs_settings::{SyncDaemon, SyncRole, WantedGlobals};
 use crate::kernel_diff::{LOOPBACK, NodePlan, Owned, ServiceKey, Table, Want, arp_sysctls};
 use crate::model::{Coexist, Document, Vip};
@@ -109,6 +110,7 @@ impl<'a> ServiceGroups<'a> {
             };
             let arp_settings = arp_sysctls(&director.addresses);
             director.sysctls = arp_settings.map(|(name, min)| (name, Want::AtLeast(min))).collect();
+            director.nat_replies = NatReplies::default();
         }
         Some(plan)
     }

@@ -51,8 +51,8 @@ pub(super) fn plan_from_scratch(
         };
         table.extend(virtual_services(lookup, service, vip, pool, roles, &real_server));
     }
-    let nat_sysctls = forwarding_setup::nat_sysctls(state, &lookup.document_index, roles);
-    let director = plan_director_settings(state, roles, &real_server, &nat_sysctls);
+    let nat_settings = forwarding_setup::nat_settings(state, &lookup.document_index, roles);
+    let director = plan_director_settings(state, roles, &real_server, &nat_settings);
     let vips = document.held().filter(|vip| !roles.excludes(vip)).cloned().collect();
     NodePlan { revision, table, real_server, director, vips }
 }

@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 use super::director_settings::plan_director_settings;
 use super::document_index::ByName;
-use super::forwarding_setup;
+use super::forwarding_setup::{self, NatSettings};
 use super::full_plan::plan_from_scratch;
 use super::holdings::{GroupRoles, Holdings};
 use super::interfaces::Interfaces;
 use super::ipvs_table::{service_key, virtual_services};
 use super::lookup_cache::LookupCache;
 use super::real_server_setup::RealServerConfigs;
-use crate::kernel_diff::{Extent, NodePlan, ServiceKey, Sysctl, Table, Want};
+use crate::kernel_diff::{Extent, NodePlan, ServiceKey, Table};
 use crate::model::{Document, Forwarding, NodeId, Pool, RealServer, Service, tiers};
 use crate::state::State;
 
@@ -39,13 +39,11 @@ struct CachedPlan {
     roles: GroupRoles,
     plan: Arc<NodePlan>,
     real_server_configs: Option<RealServerConfigs>,
-    nat_sysctls: NatSysctls,
+    nat_settings: NatSettings,
     /// Nodes whose readiness report does not match their current configuration. Their eligibility depends on which
     /// revisions are still in the history.
     unconfirmed_nodes: BTreeSet<NodeId>,
 }
-
-type NatSysctls = BTreeMap<Sysctl, Want>;
 
 /// The difference between a plan and the previous plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +106,7 @@ impl IncrementalPlanner {
         let mut lookup = LookupCache::new(state);
         let plan =
             Arc::new(self.interfaces.plan(plan_from_scratch(&mut lookup, self.node_id, &roles)));
-        let nat_sysctls = forwarding_setup::nat_sysctls(state, &lookup.document_index, &roles);
+        let nat_settings = forwarding_setup::nat_settings(state, &lookup.document_index, &roles);
         let (real_server_configs, reported) = lookup.into_configs_and_report_status();
         let unconfirmed_nodes = reported.into_iter().filter(|(_, is_current)| !is_current);
         let unconfirmed_nodes = unconfirmed_nodes.map(|(node, _)| node).collect();
@@ -127,7 +125,7 @@ impl IncrementalPlanner {
             roles,
             plan,
             real_server_configs,
-            nat_sysctls,
+            nat_settings,
             unconfirmed_nodes,
         });
         change
@@ -165,6 +163,7 @@ impl CachedPlan {
             && roles.excluded == self.roles.excluded
             && old_state.has_same_members(state)
             && old_state.has_same_local_overlay(state)
+            && old_state.ip_forward() == state.ip_forward()
             && old_document.vips == new_document.vips
             && old_document.fleet == new_document.fleet;
         let is_director = state.member(node_id).filter(|_| globals_unchanged)?.is_director();
@@ -264,7 +263,8 @@ impl CachedPlan {
             }
         }
         if affects_nat {
-            self.nat_sysctls = forwarding_setup::nat_sysctls(state, &lookup.document_index, roles);
+            self.nat_settings =
+                forwarding_setup::nat_settings(state, &lookup.document_index, roles);
         }
         let (real_server_configs, reported) = lookup.into_configs_and_report_status();
         self.real_server_configs = real_server_configs;
@@ -305,7 +305,7 @@ impl CachedPlan {
         plan.revision = state.revision();
         if director {
             let director =
-                plan_director_settings(state, roles, &plan.real_server, &self.nat_sysctls);
+                plan_director_settings(state, roles, &plan.real_server, &self.nat_settings);
             let director = self.interfaces.localize_director(director);
             others_changed |= plan.director != director;
             plan.director = director;

@@ -64,6 +64,15 @@ impl Interfaces {
             .into_iter()
             .map(|(name, want)| (self.localize_sysctl(name), want))
             .collect();
+        let replies = &mut settings.nat_replies;
+        replies.gateways = replies
+            .gateways
+            .iter()
+            .map(|(family, name)| (*family, self.local(name).to_owned()))
+            .collect();
+        for name in replies.holder_routes.iter_mut().flat_map(|route| &mut route.interface) {
+            *name = self.local(name).to_owned();
+        }
         settings
     }
 

@@ -11,6 +11,7 @@ mod failover_sets;
 mod found_services;
 mod host;
 mod incremental_planning;
+mod ip_forwarding;
 mod listeners;
 mod overrides;
 mod readiness;

@@ -16,6 +16,9 @@ pub struct Ipvs {
     pub connections: Connections,
     /// Whether packets to the services' addresses that connection tracking considers invalid count as untracked.
     pub notrack: bool,
+    /// What directors with a NAT service forward. If `None`, [`State::ip_forward`](crate::state::State::ip_forward)
+    /// decides.
+    pub ip_forward: Option<IpForward>,
 }
 
 /// Idle connection timeouts in whole seconds, 1 s to 31 days. `None` keeps the kernel's value (900, 120 and 300 s).
@@ -109,6 +112,29 @@ impl Connections {
         match self {
             Self::Drop => "drop",
             Self::Keep => "keep",
+        }
+    }
+}
+
+/// The interfaces on which directors with a NAT service turn on IP forwarding.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum IpForward {
+    /// Those on which the real servers' replies arrive.
+    #[default]
+    Replies,
+    /// All, which makes each director a router.
+    All,
+}
+
+impl IpForward {
+    pub const ALL: [Self; 2] = [Self::Replies, Self::All];
+
+    /// Returns the keyword used in the document.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Replies => "replies",
+            Self::All => "all",
         }
     }
 }

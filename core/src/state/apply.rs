@@ -210,6 +210,7 @@ impl State {
                 Outcome::Noted
             }
             Command::Finalize { level } => {
+                self.inherit_full_forwarding(level);
                 self.raise_cluster_version(level);
                 Outcome::Noted
             }

@@ -30,6 +30,8 @@ pub struct Parts {
     pub history: History,
     /// The cluster version, as set by log entries. 0 is read as the oldest version.
     pub version: u32,
+    /// Whether the fleet had NAT when it reached cluster version 11.
+    pub inherits_full_forwarding: bool,
     /// Current members, in ascending order of ID.
     pub members: Vec<Member>,
     /// Removed members, oldest first; at most [`MAX_FORMER_MEMBERS`](super::MAX_FORMER_MEMBERS).

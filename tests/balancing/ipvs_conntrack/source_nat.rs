@@ -21,7 +21,8 @@ const FTP_DATA_PORT: u16 = 40000;
 
 /// Prints what source NAT changes on a director.
 const KERNEL_STATE: &str = "nft list ruleset; cd /proc/sys/net; \
-                            cat ipv4/vs/conntrack ipv4/ip_forward ipv6/conf/all/forwarding";
+                            cat ipv4/vs/conntrack ipv4/ip_forward ipv6/conf/all/forwarding \
+                            ipv?/conf/eth0/*forwarding";
 
 fn serve_udp(node: &Node) {
     let socket =

@@ -11,13 +11,15 @@ use lvsmesh_agent::transport::dial::connect_tls;
 use lvsmesh_tests::agent::{Agent, Settings};
 use lvsmesh_tests::cluster::{Cluster, RS_2, Topology};
 use lvsmesh_tests::ctl::Lvsctl;
-use lvsmesh_tests::document::{CLIENT, FLEET, LVS_1, LVS_2, VIP};
+use lvsmesh_tests::document::{CLIENT, Document, FLEET, LVS_1, LVS_2, VIP};
 use lvsmesh_tests::probe::probe_once;
 use lvsmesh_tests::process::memory_kib;
 use lvsmesh_tests::{Fleet, Lab, timing};
 use tokio::io::AsyncWriteExt as _;
 
 const ENROL_PATH: &str = "/lvsmesh.internal.v1.Peer/Enrol";
+/// The first director's address on the client's network.
+const AGENT: Ipv4Addr = LVS_1.1;
 /// More than an agent admits.
 const CONNECTION_COUNT: usize = 300;
 
@@ -113,6 +115,23 @@ fn web_ui_admits_256_strangers_and_silent_connections_last_until_their_deadlines
 }
 
 #[test]
+fn api_answers_at_the_holders_address_but_not_at_its_vip() {
+    let fleet = Fleet::start();
+    fleet.apply(&Document::vip_only());
+    let holder = fleet.lab.node(&fleet.wait_for_holder()).address;
+    timing::eventually("the VIP accepts a connection", Duration::from_secs(20), || {
+        let connect = || TcpStream::connect_timeout(&(VIP, 7400).into(), Duration::from_secs(1));
+        fleet.client().namespace.run_inside(connect).ok()
+    });
+    let status_at = |address: Ipv4Addr| {
+        let endpoints = vec![format!("{address}:7400")];
+        Lvsctl { endpoints, ..fleet.ctl.clone() }.status()
+    };
+    assert!(status_at(holder).is_some());
+    assert!(status_at(VIP).is_none());
+}
+
+#[test]
 fn caller_without_a_certificate_gets_256_connections_and_16_kib_for_a_request() {
     lvsmesh_kernel::raw::raise_open_files().expect("the limit can be read");
     let cluster = Cluster::start_fleet("strict", Topology::Pair);
@@ -127,7 +146,7 @@ fn caller_without_a_certificate_gets_256_connections_and_16_kib_for_a_request() 
             curl.arg("-T").arg(&file);
         }
         curl.args(["-H", &format!("long: {}", "x".repeat(header_len))]);
-        curl.arg(format!("https://{VIP}:7400{ENROL_PATH}"));
+        curl.arg(format!("https://{AGENT}:7400{ENROL_PATH}"));
         let output = cluster.lab.node(CLIENT.0).namespace.run_inside(|| curl.output()).unwrap();
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
@@ -142,7 +161,7 @@ fn caller_without_a_certificate_gets_256_connections_and_16_kib_for_a_request() 
 
     // Before HTTP/2 has begun, no keepalive closes a silent connection, so only the deadline does.
     let started_at = Instant::now();
-    let silent = open_tls_connections(&cluster, CLIENT.0, VIP, &[]);
+    let silent = open_tls_connections(&cluster, CLIENT.0, AGENT, &[]);
     wait_until_open(&silent, 256);
     wait_until_open(&silent, 0);
     assert!(started_at.elapsed() >= Duration::from_secs(60));
@@ -164,15 +183,15 @@ fn capped_agent_keeps_its_vip_and_members_through_oversized_slow_and_numerous_re
         &format!(
             r"printf '\0\3\300\0\0' >{request}; truncate -s +60M {request}
             for it in $(seq 8); do
-              curl -sk --noproxy '*' -m 20 -X POST -T {request} https://{VIP}:7400{ENROL_PATH} &
+              curl -sk --noproxy '*' -m 20 -X POST -T {request} https://{AGENT}:7400{ENROL_PATH} &
             done; wait"
         ),
     );
-    let _slow = start_slow_requests(&cluster, CLIENT.0, VIP);
-    let _silent = open_silent_connections(&cluster, CLIENT.0, VIP);
+    let _slow = start_slow_requests(&cluster, CLIENT.0, AGENT);
+    let _silent = open_silent_connections(&cluster, CLIENT.0, AGENT);
     cluster.join(RS_2.0);
     cluster.kill(LVS_2.0);
-    let _silent = open_silent_connections(&cluster, CLIENT.0, VIP);
+    let _silent = open_silent_connections(&cluster, CLIENT.0, AGENT);
     cluster.start(LVS_2.0);
 
     let after = cluster.wait_for_status(LVS_2.0, "all four nodes answer", |status| {
@@ -208,7 +227,8 @@ fn slow_requests_are_closed_at_the_deadline() {
     let connect = || TcpStream::connect((Ipv4Addr::LOCALHOST, 7402));
     let mut scrape = cluster.lab.node(LVS_1.0).namespace.run_inside(connect).unwrap();
     scrape.write_all(b"GET /metrics HTTP/1.1\r\n").unwrap();
-    for mut connection in start_slow_requests(&cluster, CLIENT.0, VIP).into_iter().chain([scrape]) {
+    for mut connection in start_slow_requests(&cluster, CLIENT.0, AGENT).into_iter().chain([scrape])
+    {
         connection.set_nonblocking(false).unwrap();
         connection.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
         let result = io::copy(&mut connection, &mut io::sink());

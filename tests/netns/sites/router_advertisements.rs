@@ -1,4 +1,4 @@
-//! A director that has its default route from router advertisements keeps it with an IPv6 NAT service.
+//! A director that has its default route from router advertisements keeps it when IPv6 NAT turns on all forwarding.
 
 use std::net::{Ipv6Addr, SocketAddrV6};
 
@@ -54,7 +54,8 @@ fn with_nat_service() -> Document {
         "pools: [{ name: web, real_servers: [{ address: 'fd00:3::77', port: 80 }] }]
 services: [{ name: http, vip: web, port: 80, pool: web, forwarding: nat }]"
             .to_owned();
-    Document { pools_and_services, ..vip_only() }
+    let extra_fleet_keys = ", ipvs: { ip_forward: all }".to_owned();
+    Document { extra_fleet_keys, pools_and_services, ..vip_only() }
 }
 
 #[test]

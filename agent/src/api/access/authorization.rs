@@ -14,6 +14,7 @@ use lvsmesh_core::fleet::peer_identity::{Claim, FleetView, Identified, Mismatch}
 use lvsmesh_core::model::{self, NodeId};
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tokio::sync::watch;
@@ -35,7 +36,7 @@ use crate::raft::Applied;
 use crate::telemetry::propagate;
 use crate::tls::fingerprint::fingerprint_of;
 use crate::tls::peer_identity::{
-    Caller, Grant, Peer, PeerKind, has_expired, node_certificate, role_uri,
+    Caller, Grant, Peer, PeerKind, has_expired, names_role, node_certificate, role_uri,
 };
 use crate::transport::authenticator::{
     Authenticator, read_callee, read_claimed_identity, write_identity_headers,
@@ -312,6 +313,8 @@ fn authorize_operator(
     if !state.join_tokens().are_unused() && find_record().is_none() {
         return Err(CallError::Withdrawn { peer: peer.clone() });
     }
+    let is_implied_admin = !state.allows(Feature::VIEWER_BY_DEFAULT) && !names_role(certificate);
+    let role = if is_implied_admin { Admin } else { role };
     match rpc.grant_for_role(role, None) {
         Ok(Some(grant)) => Ok(grant),
         Ok(None) if rpc.access == Anybody => Ok(Grant { role, only: None }),

@@ -355,6 +355,7 @@ fn change_warnings(state: &State, document: &Document) -> Vec<String> {
         warnings.push(format!("fleet.ipvs.sysctls: {name} is set to 1 {reason}. This sysctl affects every IPVS service on the directors; set it to 0 under `values` to keep it disabled"));
     }
     warnings.extend(connection_expiry_warnings(state.document(), active));
+    warnings.extend(lvsmesh_core::doctor::full_forwarding_warning(state, active));
     warnings.extend(missing_role_warnings(state, document));
     warnings.extend(lost_standby_warnings(state, document));
     let (all_directors, voting) = all_and_voting_directors(state);

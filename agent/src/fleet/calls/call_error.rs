@@ -388,7 +388,7 @@ impl CallError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::NoCertificate => Some("use a client certificate signed by the fleet's CA".to_owned()),
-            Self::Nobody(_) => Some("issue the client certificate with the URI spiffe://FLEET/operator/NAME; to restrict it, add a role URI such as lvsmesh:role/viewer".to_owned()),
+            Self::Nobody(_) => Some("issue the client certificate with the URI spiffe://FLEET/operator/NAME; for more than reading, add a role URI such as lvsmesh:role/admin".to_owned()),
             Self::Document(_) | Self::DocumentInPart { .. } => {
                 Some("fix the document; nothing was changed".to_owned())
             }

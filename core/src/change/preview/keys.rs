@@ -66,6 +66,9 @@ const CLASSES: &[Class] = &[
         ("Service", "fwmark"),
         ("Ipvs",    "notrack"),
     ]),
+    unpredictable("other traffic may be routed through the directors", &[
+        ("Ipvs", "ip_forward"),
+    ]),
     unpredictable("clients may be sent to another real server than before", &[
         ("Service", "one_packet persistence persistence_netmask persistence_prefix persistence_engine"),
     ]),

@@ -34,6 +34,7 @@ fn tree_with_rare_keys() -> Value {
             name: "blue",
             ipvs: {
                 timeouts: { tcp: "1m", tcp_fin: "1m", udp: "1m" }, connections: "keep", notrack: true,
+                ip_forward: "all",
                 sync: { interface: "eth0", id: 1, group: "224.0.0.82", port: 9, ttl: 2, maxlen: 900 },
                 sysctls: { profile: "recommended", values: [{ name: "sloppy_tcp", value: 1 }] },
             },

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::{return_routes, tunnels};
+use super::{ip_forwarding, return_routes, tunnels};
 use crate::kernel_diff::action::{Action, HostAction, Op};
 use crate::kernel_diff::addresses_and_sysctls::{
     Address, LOOPBACK, SettingChange, Sysctl, Want, is_arp_sysctl,
 };
 use crate::kernel_diff::desired_kernel_state::{DirectorSettings, RealServerConfig};
 use crate::kernel_diff::forwarding::redirect_sysctls;
+use crate::kernel_diff::ip_forwarding::Family;
 use crate::kernel_diff::observed_kernel_state::{Found, Observed, Owned};
 use crate::kernel_diff::router_advertisements::{self, is_accept_ra};
 
@@ -63,6 +64,7 @@ pub(crate) fn diff(
     let redirects = redirect_sysctls(&real_server.paths.ipv6_ends(), &observed.addresses);
     let mut desired: BTreeMap<Sysctl, Want> =
         desired.chain(redirects.into_iter().map(|name| (name, Want::Exactly(0)))).collect();
+    desired.extend(observed.reply_sysctls.iter().map(|name| (name.clone(), Want::AtLeast(1))));
     let companions = router_advertisements::companions(&desired, observed, owned);
     desired.extend(companions);
     diff_sysctls(&mut out, observed, &desired, owned, source);
@@ -233,6 +235,9 @@ fn diff_sysctls(
     // Forwarding must never be on while `accept_ra` is 1.
     out.raises.sort_by_key(|op| !sets_accept_ra(op));
     out.restores.sort_by_key(sets_accept_ra);
+    for family in Family::ALL {
+        ip_forwarding::correct(out, family, observed, desired, owned);
+    }
 }
 
 fn sets_accept_ra(op: &Op) -> bool {

@@ -303,7 +303,7 @@ fn arb_director_settings() -> impl Strategy<Value = DirectorSettings> {
             marks,
             conntrack: ConntrackRules::default(),
             addresses,
-            routed: Default::default(),
+            ..DirectorSettings::default()
         }
     })
 }

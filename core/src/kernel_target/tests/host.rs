@@ -81,11 +81,7 @@ fn nat_replies_are_routed_via_inside_vip() {
     let director = plan_node(&fleet.state, LVS_1, false).director.sysctls;
     let sysctls: Vec<String> =
         director.iter().map(|(name, want)| format!("{name}={want}")).collect();
-    for expected in [
-        "net/ipv4/ip_forward=1",
-        "net/ipv4/conf/all/send_redirects=0",
-        "net/ipv4/conf/eth0/send_redirects=0",
-    ] {
+    for expected in ["net/ipv4/conf/all/send_redirects=0", "net/ipv4/conf/eth0/send_redirects=0"] {
         assert!(sysctls.iter().any(|sysctl| sysctl == expected), "{expected}: {sysctls:?}");
     }
     assert!(!sysctls.iter().any(|sysctl| sysctl.contains("ipv6")), "no IPv6 VIP: {sysctls:?}");

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use lvsmesh_core::model::{
-    Connections, Failback, Fleet, Ipvs, NoQuorum, Notifications, Sync, SysctlProfile, Sysctls,
-    Timeouts,
+    Connections, Failback, Fleet, IpForward, Ipvs, NoQuorum, Notifications, Sync, SysctlProfile,
+    Sysctls, Timeouts,
 };
 
 use super::field_values::to_millis;
@@ -38,7 +38,7 @@ impl From<&Fleet> for v1::Fleet {
 
 impl From<&Ipvs> for v1::Ipvs {
     fn from(ipvs: &Ipvs) -> Self {
-        let Ipvs { timeouts, sync: daemon, sysctls, connections, notrack } = ipvs;
+        let Ipvs { timeouts, sync: daemon, sysctls, connections, notrack, ip_forward } = ipvs;
         let duration = |duration: Option<Duration>| duration.map_or(0, to_millis);
         let sync = |sync: &Sync| v1::IpvsSync {
             interface: sync.interface.clone(),
@@ -59,6 +59,11 @@ impl From<&Ipvs> for v1::Ipvs {
             Connections::Drop => v1::Connections::Drop,
             Connections::Keep => v1::Connections::Keep,
         };
+        let ip_forward = match ip_forward {
+            None => v1::IpForward::Unspecified,
+            Some(IpForward::Replies) => v1::IpForward::Replies,
+            Some(IpForward::All) => v1::IpForward::All,
+        };
         Self {
             timeouts: (*timeouts != Timeouts::default()).then(|| v1::IpvsTimeouts {
                 tcp_ms: duration(timeouts.tcp),
@@ -72,6 +77,7 @@ impl From<&Ipvs> for v1::Ipvs {
             }),
             connections: connections.into(),
             notrack: *notrack,
+            ip_forward: ip_forward.into(),
         }
     }
 }

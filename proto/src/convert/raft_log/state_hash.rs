@@ -27,6 +27,7 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
         revision,
         amended,
         cluster_version,
+        inherits_full_forwarding,
         pending_change,
         members,
         former_members,
@@ -66,7 +67,10 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
     let events = events.into_iter().map(strip_text).collect();
     let empty = Snapshot::default;
     let parts = [
-        ("cluster version", Snapshot { amended, cluster_version, fleet_id, ..empty() }),
+        (
+            "cluster version",
+            Snapshot { amended, cluster_version, inherits_full_forwarding, fleet_id, ..empty() },
+        ),
         ("revision", Snapshot { fleet, revision, pending_change, ..empty() }),
         ("members", Snapshot { members, former_members, next_id, ..empty() }),
         ("removed real servers", Snapshot { removed_addresses, ..empty() }),

@@ -118,10 +118,11 @@ fn each_role_can_call_only_its_permitted_rpcs() {
             );
             let own = decision.as_ref().is_ok_and(|(_, grant, _)| grant.only.is_some());
             assert_eq!(decision.is_ok() && !own, allowed, "{role} calls {path} by way of lvs-1");
-            assert!(
+            assert_eq!(
                 authorization
                     .authorize_without_identity_headers(&path, Some(&roleless_cert), None)
                     .is_ok(),
+                min_role(&path) == Some(Viewer),
                 "it names no role"
             );
         }
@@ -133,6 +134,25 @@ fn each_role_can_call_only_its_permitted_rpcs() {
             None,
         );
         assert!(matches!(decision, Err(CallError::Nobody(_))), "{wrong}: {decision:?}");
+    }
+}
+
+#[test]
+fn certificate_without_a_role_is_an_admins_only_below_cluster_version_11() {
+    let (fleet, issuer, ada) = (TestFleet::new(), Issuer::new(), "spiffe://blue/operator/ada");
+    let (sender, state) = watch::channel(fleet.applied());
+    let authorization = Authorization::Certificates { fleet: "blue".into(), state };
+    let role_of = |uris: &[&str]| {
+        let (path, certificate) = ("/lvsmesh.v1.Control/Get", issue_der(&issuer, uris));
+        let decision =
+            authorization.authorize_without_identity_headers(path, Some(&certificate), None);
+        decision.unwrap().1.role
+    };
+    for (version, implied) in [(10, Admin), (11, Viewer)] {
+        let parts = lvsmesh_core::state::Parts { version, ..fleet.state.parts() };
+        sender.send_modify(|applied| applied.state = Arc::new(State::from_parts(parts).unwrap()));
+        assert_eq!(role_of(&[ada]), implied);
+        assert_eq!(role_of(&[ada, &role_uri(Viewer)]), Viewer);
     }
 }
 
@@ -149,7 +169,7 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
     #[rustfmt::skip]
     let cases = [
         // caller                          path                         error
-        ("spiffe://web/operator/ada",      control,                     None),
+        ("spiffe://web/operator/ada",      control,                     Some(tonic::Code::PermissionDenied)),
         ("spiffe://web/operator/ada",      status_path,                        None),
         ("spiffe://web/node/lvs-1",        status_path,                        None),
         ("spiffe://web/node/lvs-1",        control,                     Some(tonic::Code::PermissionDenied)),

@@ -215,7 +215,7 @@ mod tests {
             Discovery: file dns http consul etcd kubernetes nacos push hold_back drain
             FileSource: path interval
             HttpSource: token_file verify ca_file cert_file key_file interval
-            Ipvs: timeouts sync sysctls connections notrack
+            Ipvs: timeouts sync sysctls connections notrack ip_forward
             IpvsTimeouts: tcp tcp_fin udp
             IpvsSync: interface id group port ttl maxlen
             IpvsSysctls: profile values
