@@ -31,6 +31,7 @@ use lvsmesh_core::discovery::last_reported_unhealthy;
 use lvsmesh_core::discovery::{
     RecentAnswers, Safeguards, Warnings, drain_for_maintenance, filter_usable_real_servers,
 };
+use lvsmesh_core::document::secrets::redact_urls;
 use lvsmesh_core::kernel_target::{discovery_pause, servers_awaiting_setup, servers_still_needed};
 use lvsmesh_core::model::text::shorten_message;
 use lvsmesh_core::model::{Discovery, Guard, PoolSource, RealServer};
@@ -233,7 +234,8 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
                     (Ok(found.real_servers), found.unhealthy, warnings)
                 }
                 Err(error) => {
-                    (Err(shorten_message(error.to_string())), BTreeSet::new(), Warnings::default())
+                    let reason = shorten_message(redact_urls(&error.to_string()));
+                    (Err(reason), BTreeSet::new(), Warnings::default())
                 }
             };
             let (result, unusable) =

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::document::secrets::{self, redact_urls};
 use lvsmesh_core::model::{self, Publication};
 use lvsmesh_core::service_registration::{Ledger, desired_entries};
 use lvsmesh_core::state::State;
@@ -191,8 +192,10 @@ async fn supervise_publishers(mut state: watch::Receiver<Applied>, context: Regi
             }
         }
         running = kept;
-        let registry_names: Vec<String> =
-            running.iter().map(|existing| existing.publication.registry.description()).collect();
+        let registry_names: Vec<String> = running
+            .iter()
+            .map(|existing| secrets::registry_name(&existing.publication.registry))
+            .collect();
         failures.0.retain(|registry_name| registry_names.iter().any(|name| name == registry_name));
         // Reap aborted tasks.
         while tasks.try_join_next().is_some() {}
@@ -225,17 +228,19 @@ impl Publisher {
     async fn publish(mut self, registry: impl Registry) {
         if self.mode == Mode::Deregister {
             drop(timeout(DEREGISTER_TIMEOUT, self.sync_with_retry(registry)).await);
-            self.context.failures.record_success(&self.publication.registry.description());
+            self.context
+                .failures
+                .record_success(&secrets::registry_name(&self.publication.registry));
         } else {
             self.sync_with_retry(registry).await;
         }
     }
 
     async fn sync_with_retry(&mut self, mut registry: impl Registry) {
-        let registry_name = self.publication.registry.description();
+        let registry_name = secrets::registry_name(&self.publication.registry);
         let mut backoff = INITIAL_BACKOFF;
         while let Err(error) = self.sync_until_error(&mut registry, &mut backoff).await {
-            let reason = error.to_string();
+            let reason = redact_urls(&error.to_string());
             if self.context.failures.record_failure(&registry_name, &reason) {
                 tracing::warn!(place = %registry_name, reason, "cannot publish services, retrying");
             }
@@ -299,7 +304,7 @@ impl Publisher {
             desired_entries(&state, &self.context.observer.verdict_facts(&state), &self.publication)
         };
         desired.retain(|entry, _| scope.has_service(&entry.service));
-        let registry_name = self.publication.registry.description();
+        let registry_name = secrets::registry_name(&self.publication.registry);
         let mut rejections = Vec::new();
         for (service, change) in ledger.changes(&desired) {
             let (put, gone) = (change.put.len(), change.gone.len());
@@ -309,7 +314,8 @@ impl Publisher {
                     tracing::debug!(place = %registry_name, service, put, gone, "published");
                 }
                 ChangeOutcome::Rejected(reason) => {
-                    rejections.push(format!("service `{service}`: {reason}"));
+                    rejections
+                        .push(format!("service `{service}`: {}", redact_urls(&reason.to_string())));
                 }
             }
         }

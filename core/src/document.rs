@@ -25,6 +25,7 @@ mod pool;
 mod real_server;
 mod routed_vips;
 mod routes_and_rules;
+pub mod secrets;
 mod service;
 mod service_registration;
 mod sorry_pool;
@@ -135,7 +136,7 @@ pub fn decode_committed(value: &Value) -> Result<Document, Vec<Fault>> {
 
 /// Encodes a document, including defaults. [`decode`] returns the same document from the result.
 ///
-/// The result contains passwords, so the caller decides what to display.
+/// The result contains [`secrets`], so the caller decides what to display.
 #[must_use]
 pub fn encode(document: &Document) -> Value {
     write_object(
@@ -157,9 +158,14 @@ pub fn faults(document: &Document) -> Vec<Fault> {
 
 /// Returns one line for each changed object, in document order: `services/web: scheduler wlc -> rr`.
 ///
-/// Empty only if the documents are equal. Passwords are never shown.
+/// Empty only if the documents are equal. Secrets are never shown.
 #[must_use]
 pub fn changes(old: &Document, new: &Document) -> Vec<String> {
+    stored_changes(old, new).iter().map(|line| secrets::redact_change(line)).collect()
+}
+
+/// Returns the lines of [`changes`] as a revision stores them, with secrets. They are part of the state's hash.
+pub(crate) fn stored_changes(old: &Document, new: &Document) -> Vec<String> {
     let mut lines = Vec::new();
     let mut fleet = Difference::default();
     fleet_settings::diff(&old.fleet, &new.fleet, &mut fleet);

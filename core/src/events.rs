@@ -15,6 +15,8 @@ pub use integration_failures::FailureTracker;
 pub use leader_observation::{Fact, MonitoredComponent};
 pub use node_monitor::{ClusterSample, Leadership, NodeMonitor};
 pub use operator_messages::{ROLLBACK_REQUESTED, redact_operator_message};
+
+use crate::document::secrets::redact_urls;
 pub use outage_starts::OutageStarts;
 
 use crate::model::SetName;
@@ -271,9 +273,18 @@ impl fmt::Display for Event {
 }
 
 impl Event {
+    /// Returns the event's `reason` or `target` without secrets. Up to 0.9.0, events have the whole URL of a registry.
+    #[must_use]
+    pub fn shown_text(&self, text: &str) -> String {
+        let names_registry =
+            matches!(self.kind, Kind::SourceFailed | Kind::PublishingFailed | Kind::PublishingBack);
+        if names_registry { redact_urls(text) } else { text.to_owned() }
+    }
+
     /// Formats the event, with `servers` and `is` as the subject and the verb of a change in health.
     pub(crate) fn describe(&self, servers: &str, is: &str) -> String {
         let Self { kind, node, from, pool, real_server, service, reason, target, .. } = self;
+        let (reason, target) = (self.shown_text(reason), self.shown_text(target));
         let reason_suffix = if reason.is_empty() { String::new() } else { format!(": {reason}") };
         let service_suffix =
             if service.is_empty() { String::new() } else { format!(" of service {service}") };

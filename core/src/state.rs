@@ -68,7 +68,7 @@ use crate::command::{
     Amend, Apply, Candidate, Discovered, DynamicWeight, HealthChange, Outcome, Place, Readiness,
     Rejection, RevisionSummary,
 };
-use crate::document::changes;
+use crate::document::stored_changes;
 use crate::events::{Event, Kind};
 use crate::fleet::fleet_id::FleetId;
 use crate::health::{LocalFailures, Unhealthy};
@@ -333,7 +333,7 @@ impl State {
             from: String::new(),
             unix_ms: apply.unix_ms,
             message: apply.message,
-            changes: changes(self.declared_document(), &document),
+            changes: stored_changes(self.declared_document(), &document),
         };
         let unprobed =
             self.find_unprobed(document.pools.iter().map(|it| (it, self.real_servers(it))));

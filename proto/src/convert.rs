@@ -9,6 +9,7 @@ mod document;
 mod ipvs;
 mod own_interface;
 mod raft_log;
+mod secrets;
 mod simulation;
 mod status;
 pub(crate) mod stored;

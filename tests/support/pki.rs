@@ -78,6 +78,11 @@ impl CertificateAuthority {
         self.issue(directory, "operator", name, None, Some("lvsmesh:role/viewer"))
     }
 
+    #[must_use]
+    pub fn issue_with_role(&self, directory: &Path, name: &str, role: &str) -> CertificateFiles {
+        self.issue(directory, "operator", name, None, Some(&format!("lvsmesh:role/{role}")))
+    }
+
     fn issue(
         &self,
         directory: &Path,

@@ -6,6 +6,7 @@ use http::StatusCode;
 use lvsmesh_common::text::target_list::{self, TargetListError};
 use lvsmesh_common::text::{Text, Unreadable};
 use lvsmesh_core::discovery::Targets;
+use lvsmesh_core::document::secrets::redact_urls;
 use lvsmesh_core::model::HttpSource;
 use tokio::time::{sleep, timeout};
 
@@ -42,9 +43,8 @@ impl Http {
         Self { source: source.clone(), secrets: secrets.clone() }
     }
 
-    /// Returns the URL without its query string, which may contain a secret.
     fn redacted_url(&self) -> String {
-        self.source.url.split('?').next().unwrap_or_default().to_owned()
+        redact_urls(&self.source.url)
     }
 
     fn request_error(&self, cause: ClientError) -> HttpError {
@@ -133,15 +133,15 @@ mod tests {
         };
         let found = lvsmesh_core::model::RealServer::new([10, 0, 0, 1].into(), 80, 3);
         assert_eq!(fetch("/web", Some("open\n")).await, Ok(vec![found]));
-        let refused = Err(format!("http://{address}/web: HTTP 401 Unauthorized"));
+        let refused = Err(format!("http://{address}/(secret): HTTP 401 Unauthorized"));
         assert_eq!(fetch("/web", Some("shut")).await, refused);
         assert_eq!(fetch("/web", None).await, refused);
         assert_eq!(
             fetch("/web", Some("")).await,
-            Err(format!("http://{address}/web: {}: the first line is empty", file.display()))
+            Err(format!("http://{address}/(secret): {}: the first line is empty", file.display()))
         );
         let error = fetch("/no", None).await.unwrap_err();
-        assert_eq!(error, format!("http://{address}/no: expected a list, found a map"));
+        assert_eq!(error, format!("http://{address}/(secret): expected a list, found a map"));
     }
 
     #[tokio::test]
@@ -164,7 +164,7 @@ mod tests {
             body.map(|body| body.len()).map_err(|error| error.to_string())
         };
         assert_eq!(fetch("/largest").await, Ok(64 << 20));
-        let refused = format!("http://{address}/larger: the response is larger than 64 MiB");
+        let refused = format!("http://{address}/(secret): the response is larger than 64 MiB");
         assert_eq!(fetch("/larger").await, Err(refused));
     }
 }

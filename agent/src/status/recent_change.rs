@@ -1,5 +1,6 @@
 //! Names the latest revision as a possible cause of an outage.
 
+use lvsmesh_core::document::secrets::redact_change;
 use lvsmesh_core::document::trials;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
@@ -23,6 +24,7 @@ pub(super) fn note(state: &State, now_ms: u64) -> Option<v1::Cause> {
         minutes => format!("{minutes} min"),
     };
     let (first, others) = latest.changes.split_first()?;
+    let first = redact_change(first);
     let more =
         if others.is_empty() { String::new() } else { format!(" (and {} more)", others.len()) };
     Some(v1::Cause {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use lvsmesh_core::command::RevisionSummary;
+use lvsmesh_core::document::secrets::{redact_change, redact_revision_message};
 use lvsmesh_core::events::Event;
 use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::model::PoolIndex;
@@ -50,7 +51,7 @@ pub fn fleet_json(status: &StatusResponse, revision: Option<&RevisionSummary>, n
                 "number": it.revision,
                 "author": it.author,
                 "at": it.unix_ms,
-                "message": it.message,
+                "message": redact_revision_message(&it.message),
                 "changes": listed_changes(it),
             })
         },
@@ -106,7 +107,7 @@ fn awaits_takeover(status: &StatusResponse) -> bool {
 /// Returns the first changes of a revision, and a last line that counts the rest.
 fn listed_changes(revision: &RevisionSummary) -> Vec<String> {
     let mut lines: Vec<String> =
-        revision.changes.iter().take(MAX_LISTED_CHANGES).cloned().collect();
+        revision.changes.iter().take(MAX_LISTED_CHANGES).map(|line| redact_change(line)).collect();
     let rest = revision.changes.len() - lines.len();
     lines.extend((rest > 0).then(|| format!("and {rest} more: see `lvsctl history`")));
     lines
@@ -287,7 +288,8 @@ pub(super) fn timeline_json(
     let events = state.events().after(before.last_event).map(event);
     let revision = |it: &RevisionSummary| {
         let separator = if it.message.is_empty() { "" } else { ": " };
-        let text = format!("Revision {} by {}{separator}{}", it.revision, it.author, it.message);
+        let message = redact_revision_message(&it.message);
+        let text = format!("Revision {} by {}{separator}{message}", it.revision, it.author);
         json!([it.unix_ms, "change", text, listed_changes(it)])
     };
     let revisions = state.history().summaries().filter(|it| it.revision > before.last_revision);

@@ -23,7 +23,7 @@ pub use object_declarations::{Key, Kind, Object};
 pub use read::{At, Map, boolean, list, string};
 pub(super) use read::{
     Keywords, PLACEHOLDER_ADDRESS, address, duration, integer, network, non_empty, number,
-    read_keyword, read_range, report_wrong_type, secret_string, spelling_hint,
+    read_keyword, read_range, report_wrong_type, spelling_hint,
 };
 pub use validation_error::{Fault, Faults, FirstFaults, nearest};
 pub(super) use validation_rules::{

@@ -15,6 +15,7 @@ use super::grammar::{
 };
 use crate::document::grammar::keys;
 use crate::document::grammar::{Key, Kind, literal};
+use crate::document::secrets::registry_name;
 use crate::document::tls;
 use crate::model::{
     ConsulAgent, ConsulSource, DnsZone, Document, EtcdSource, Publication, Registry, text,
@@ -149,7 +150,7 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         let path = format!("fleet.publish[{index}]");
         validate_registry(&format!("{path}.{}", registry.name()), registry, findings);
         if publications[..index].iter().any(|other| other.registry.is_same_as(registry)) {
-            findings.add(path.clone(), format!("{} is listed twice", registry.description()));
+            findings.add(path.clone(), format!("{} is listed twice", registry_name(registry)));
         }
         findings.validate_duration(&format!("{path}.ttl"), *ttl, &TTL);
         let mut seen = BTreeSet::new();

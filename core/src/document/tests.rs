@@ -25,6 +25,7 @@ macro_rules! tree {
 mod declarations;
 mod every_key;
 mod routers;
+mod secrets;
 mod service;
 mod vrrp;
 
@@ -272,7 +273,7 @@ fn values_of_the_wrong_type_are_rejected_without_coercion() {
     vips[0].vrrp: expected a map, found nothing; remove the key, or give it a value
     vips[0].vrrp.version: 4 is outside 2 to 3
     vips[0].vrrp.version: expected an integer, found the string "2"; remove the quotes
-    vips[0].vrrp.auth.pass: expected a string; put it in quotes
+    vips[0].vrrp.auth.pass: expected a string, found a number; put it in quotes
     vips[0].vrrp.advert_interval: 1 has no unit; use an integer and a unit (ms, s, m, h), such as `6s` or `500ms`
     vips[0].vrrp.advert_interval: "1 sec" is not a duration; use an integer and a unit (ms, s, m, h), such as `6s` or `500ms`
     pools[0].min_healthy: expected an integer, found the number 1.5

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use super::grammar::{
     At, Difference, Faults, Findings, Keywords, Map, Object, Value, address, is_multiple_of,
-    number, out_of_range_message, secret_string, validate_interface_name, write_addresses,
-    write_object,
+    number, out_of_range_message, string, validate_interface_name, write_addresses, write_object,
 };
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
@@ -152,7 +151,7 @@ fn read_version(at: At<'_>, faults: &mut Faults) -> VrrpVersion {
 
 fn read_auth(at: At<'_>, faults: &mut Faults) -> Auth {
     let mut map = Map::open(at, &AUTH, faults);
-    Auth::Pass(map.required("pass", secret_string).unwrap_or_default())
+    Auth::Pass(map.required("pass", string).unwrap_or_default())
 }
 
 pub(super) fn write(vrrp: &Vrrp) -> Value {

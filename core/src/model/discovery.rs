@@ -7,7 +7,7 @@
 //!    describe its keys.
 //! 3. `core/src/document/feature_level.rs`: give it a level.
 //! 4. `core/src/change/preview/keys.rs`: classify what clients can notice when each key changes.
-//! 5. `ctl/src/command/inspect/debug/redact_text.rs`: classify each key as secret or public.
+//! 5. `core/src/document/secrets.rs`: declare the secret keys. Its tests list the public ones.
 //! 6. `proto/lvsmesh/v1/desired.proto` and `proto/src/convert/document/discovery.rs`: store and send it.
 //! 7. `agent/src/discovery.rs` and a new file in `discovery/` there: implement the client.
 //! 8. `agent/src/metrics/fleet_state.rs`: say whether it reports the health of its servers. If it can list a server as

@@ -18,7 +18,7 @@
 //!
 //! 1. `core/src/document/health_check.rs`: declare and validate them, and list them in `KIND_SPECIFIC_KEYS`.
 //! 2. `core/src/change/preview/keys.rs`: classify what clients can notice when each changes.
-//! 3. `ctl/src/command/inspect/debug/redact_text.rs`: classify each as secret or public.
+//! 3. `core/src/document/secrets.rs`: declare the secret ones. Its tests list the public ones.
 //! 4. `core/src/document/arbitrary.rs`: generate values for them.
 
 mod udp_payload;

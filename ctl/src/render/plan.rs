@@ -29,8 +29,12 @@ pub(crate) fn render_plan(
         unpredictable,
         ..
     } = response;
+    let warning = |line: &String| painter.paint(Tone::Changed, &format!("warning: {line}")) + "\n";
+    let warnings: String = warnings.iter().map(warning).collect();
     if *unchanged {
-        return format!("revision {revision} already matches; there is nothing to change\n");
+        return format!(
+            "revision {revision} already matches; there is nothing to change\n{warnings}"
+        );
     }
     let count = if changes.len() == 1 { "1 change" } else { &format!("{} changes", changes.len()) };
     let outage = |line: &String| {
@@ -54,10 +58,7 @@ pub(crate) fn render_plan(
         if is_harmless { "nothing to do" } else { "no changes to IPVS or to kernel settings" };
     text += &format!("\n{}", render_node_operations(nodes, idle_text, painter));
     text += &render_dropped_connections(response, is_harmless, painter);
-    for warning in warnings {
-        text += &format!("{}\n", painter.paint(Tone::Changed, &format!("warning: {warning}")));
-    }
-    text + &format!("\nTo apply exactly this plan:\n  {apply_command}\n")
+    text + &format!("{warnings}\nTo apply exactly this plan:\n  {apply_command}\n")
 }
 
 fn render_try_results(report: &TryReport) -> String {

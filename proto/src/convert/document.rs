@@ -58,6 +58,19 @@ impl v1::Document {
     pub fn validate(&self, max_faults: usize) -> Result<Document, FirstFaults> {
         document::decode_keeping_first_faults(&self.to_value(), max_faults)
     }
+
+    /// Returns a committed document with placeholders for its secrets.
+    ///
+    /// # Errors
+    ///
+    /// Fails if it has secrets, and a value that only a later release can read.
+    pub fn redacted(self) -> Result<Self, Refused> {
+        let mut tree = self.to_value();
+        if !document::secrets::redact_tree(&mut tree) {
+            return Ok(self);
+        }
+        document::decode_committed(&tree).map(|it| Self::from(&it)).map_err(Refused)
+    }
 }
 
 /// Decodes a document that was already validated before it was committed.

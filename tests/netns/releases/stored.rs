@@ -185,10 +185,10 @@ fn assert_prints_what_was_recorded(ctl: &Lvsctl, name: &str) {
     eventually("the agent has its state", Duration::from_secs(20), || {
         (ctl.run(&["get", "-o", "yaml"]).out == read_recorded(name, "document.yaml")).then_some(())
     });
-    assert_eq!(
-        run_json(ctl, &["history", "-n", "200"]),
-        parse(&read_recorded(name, "history.json"))
-    );
+    // The releases up to 0.9.0 printed the path of a webhook.
+    let history = read_recorded(name, "history.json")
+        .replace("https://alerts.example.org/lvsmesh", "https://alerts.example.org/(secret)");
+    assert_eq!(run_json(ctl, &["history", "-n", "200"]), parse(&history));
     if stored_directory(name).join("events.json").exists() {
         let list = |events: Value| events.as_array().cloned().expect("a list of events");
         let recorded = list(parse(&read_recorded(name, "events.json")));

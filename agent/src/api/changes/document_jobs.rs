@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use lvsmesh_core::document::{FirstFaults, secrets};
 use lvsmesh_core::model::{Document, PoolSource};
+use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 use prost::Message as _;
 
+use crate::api::reads::read_desired_state::SECRET_READER;
 use crate::blocking::queue;
 use crate::fleet::calls::call_error::CallError;
 
@@ -16,14 +19,52 @@ const MAX_KEPT_FAULTS: usize = 200;
 /// The approximate size of a real server, a service or an address in a request, in bytes.
 const ITEM_LEN: usize = 20;
 
-/// Checks every rule that does not depend on the fleet's state.
+/// Checks every rule that does not depend on the fleet's state, and refuses placeholders for secrets.
 pub(crate) async fn validate(wire: v1::Document) -> Result<Arc<Document>, CallError> {
-    let validated =
-        queue::API.run(wire.encoded_len(), move || wire.validate(MAX_KEPT_FAULTS)).await;
-    validated.map(Arc::new).map_err(|found| CallError::DocumentInPart {
+    validate_then(wire, |document| {
+        let mut faults = secrets::placeholder_faults(&document);
+        let count = faults.len();
+        faults.truncate(MAX_KEPT_FAULTS);
+        if count == 0 { Ok(document) } else { Err(FirstFaults { faults, count }) }
+    })
+    .await
+}
+
+/// Like [`validate`], for a plan. A role that cannot read secrets plans with those of `state` in place of its own, so
+/// that it can send placeholders, and cannot test a guess.
+pub(crate) async fn validate_for_plan(
+    wire: v1::Document,
+    role: OperatorRole,
+    state: &State,
+) -> Result<Arc<Document>, CallError> {
+    if role >= SECRET_READER {
+        return validate(wire).await;
+    }
+    let current = Arc::clone(state.declared_document());
+    validate_then(wire, move |document| Ok(secrets::with_secrets_of(&document, &current))).await
+}
+
+async fn validate_then(
+    wire: v1::Document,
+    finish: impl FnOnce(Document) -> Result<Document, FirstFaults> + Send + 'static,
+) -> Result<Arc<Document>, CallError> {
+    let input_len = wire.encoded_len();
+    let job = move || wire.validate(MAX_KEPT_FAULTS).and_then(finish);
+    queue::API.run(input_len, job).await.map(Arc::new).map_err(|found| CallError::DocumentInPart {
         first: v1::Faults::from(&*found.faults),
         count: found.count,
     })
+}
+
+/// Returns a warning if [`validate_for_plan`] has ignored secrets of the document.
+pub(crate) async fn uncompared_secrets_warning(
+    role: OperatorRole,
+    state: &Arc<State>,
+    document: &Arc<Document>,
+) -> Option<String> {
+    let has_ignored = role < SECRET_READER
+        && compare(state, document, |_, document| secrets::has_secrets(document)).await;
+    has_ignored.then(|| secrets::NOT_COMPARED.to_owned())
 }
 
 /// Runs a job that compares a proposed document with the fleet's state.

@@ -19,7 +19,7 @@ use lvsmesh_proto::internal::v1::ForeseeRequest;
 use lvsmesh_proto::v1;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
-use tonic::{Response, Status};
+use tonic::Status;
 
 use super::apply::{document_warnings, preview_apply, validate_change};
 use super::live_directors::live_directors;
@@ -94,7 +94,9 @@ async fn plan_on_leader(
     context: &CallContext,
     request: v1::PlanRequest,
 ) -> Result<v1::PlanResponse, CallError> {
-    let document = document_jobs::validate(request.document.clone().unwrap_or_default()).await?;
+    let document = request.document.clone().unwrap_or_default();
+    let state = kernel.fleet.applied_state();
+    let document = document_jobs::validate_for_plan(document, context.role, &state).await?;
     kernel.fleet.check_document_levels(&document).await?;
     drop(document);
     let on_leader = || plan_locally(kernel, context, request.clone());
@@ -109,7 +111,8 @@ async fn forward_plan(
     request: &v1::PlanRequest,
 ) -> Result<v1::PlanResponse, Status> {
     let request = context.request(request.clone());
-    channels.control_client(leader).plan(request).await.map(Response::into_inner)
+    // A 0.9.0 leader does not redact.
+    channels.control_client(leader).plan(request).await.map(|it| it.into_inner().redacted())
 }
 
 /// Plans from this node's applied state.
@@ -136,7 +139,7 @@ async fn plan_locally(
     let mut response = v1::PlanResponse { revision, ..v1::PlanResponse::default() };
     let mut command = None;
     if let Some(document) = document {
-        let document = document_jobs::validate(document).await?;
+        let document = document_jobs::validate_for_plan(document, context.role, &state).await?;
         validate_change(&state, &document).await?;
         super::removed_set_check::check(&kernel.fleet, &document).await?;
         kernel.fleet.check_document_levels(&document).await?;
@@ -148,7 +151,7 @@ async fn plan_locally(
         if response.unchanged {
             return Ok(response);
         }
-        response.warnings = warnings;
+        response.warnings.extend(warnings);
     }
     response.nodes = collect_node_plans(kernel, context, members, command, revision).await;
     if state.document().routed().next().is_some() || state.document().named_sets().next().is_some()
@@ -173,7 +176,6 @@ async fn plan_for_clients(
         return Err(CallError::Field { field: "clients_only", reason });
     };
     let on_leader = || async {
-        let document = document_jobs::validate(document.clone()).await?;
         if request.expected_revision.max(request.file_revision)
             > Some(fleet.applied_state().revision())
         {
@@ -181,6 +183,8 @@ async fn plan_for_clients(
             fleet.leader.confirm().await?;
         }
         let state = fleet.applied_state();
+        let document =
+            document_jobs::validate_for_plan(document.clone(), context.role, &state).await?;
         validate_change(&state, &document).await?;
         let heard = fleet.local.status().reporting;
         let is_running = |it: &&Member| it.id == fleet.identity.id || heard.contains(&it.id.0);
@@ -240,6 +244,8 @@ impl Change<'_> {
         let confirms = state.revision_confirmed_by(&document).unwrap_or_default();
         let level = highest_need(&document).map(|need| need.level);
         let raised_cluster_version = level.filter(|it| *it > state.cluster_version());
+        let uncompared =
+            document_jobs::uncompared_secrets_warning(context.role, state, &document).await;
         let document = Arc::unwrap_or_clone(document);
         let apply = Apply {
             document,
@@ -253,6 +259,7 @@ impl Change<'_> {
             revision,
             unchanged: preview.unchanged,
             changes: preview.changes,
+            warnings: Vec::from_iter(uncompared),
             covers_all_keys: true,
             confirms,
             raised_cluster_version: raised_cluster_version.unwrap_or_default(),

@@ -5,11 +5,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
+use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
+use crate::blocking::queue;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
@@ -17,6 +20,9 @@ use crate::transport::channels::Channels;
 
 /// Time to wait for the leader before falling back to this node's applied state.
 const LEADER_READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The weakest role that reads secrets. It could also send them anywhere, by changing the document.
+pub(crate) const SECRET_READER: OperatorRole = OperatorRole::Editor;
 
 /// Reads the latest state from the leader or, without a quorum, this node's applied state. Returns the result and
 /// whether it may be stale.
@@ -56,8 +62,35 @@ where
     }
 }
 
-/// Returns the document of a revision, or the current one for 0.
-pub(crate) fn get_document(state: &State, revision: u64) -> Result<v1::GetResponse, CallError> {
+/// Reads the document of a revision, or the current one for 0. Secrets are redacted unless the caller may read them.
+pub(crate) async fn read_document(
+    fleet: &FleetHandle,
+    context: CallContext,
+    revision: u64,
+) -> Result<v1::GetResponse, CallError> {
+    let may_read_secrets = context.role >= SECRET_READER;
+    let (mut response, stale) = read_from_leader_or_local(
+        fleet,
+        context,
+        |state| get_document(state, revision),
+        async |channels, address, context| {
+            let request = context.request(v1::GetRequest { revision });
+            channels.control_client(address).get(request).await.map(Response::into_inner)
+        },
+    )
+    .await?;
+    response.stale |= stale;
+    if let Some(document) = response.document.take_if(|_| !may_read_secrets) {
+        let redacted = queue::API.run(document.encoded_len(), move || document.redacted()).await;
+        response.document = Some(redacted.map_err(|error| CallError::Internal {
+            doing: "redact the document",
+            reason: error.to_string(),
+        })?);
+    }
+    Ok(response)
+}
+
+fn get_document(state: &State, revision: u64) -> Result<v1::GetResponse, CallError> {
     let current = state.revision();
     let requested = if revision == 0 { current } else { revision };
     let document = if requested == current {
@@ -103,7 +136,7 @@ pub(crate) async fn read_history(
         },
     )
     .await?;
-    Ok(v1::HistoryResponse { stale: stale || response.stale, ..response })
+    Ok(v1::HistoryResponse { stale: stale || response.stale, ..response }.redacted())
 }
 
 fn list_revisions(state: &State, limit: u32) -> v1::HistoryResponse {

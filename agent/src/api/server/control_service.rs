@@ -51,16 +51,17 @@ implement_service!(
             &self,
             request: Request<v1::ApplyRequest>,
         ) -> Result<Response<v1::ApplyResponse>, Status> {
-            Ok(Response::new(apply::apply(&self.handles.changes, request).await?))
+            Ok(Response::new(apply::apply(&self.handles.changes, request).await?.redacted()))
         }
 
         async fn apply_on_trial(
             &self,
             request: Request<v1::ApplyOnTrialRequest>,
         ) -> Result<Response<v1::ApplyOnTrialResponse>, Status> {
-            Ok(Response::new(
-                confirm_change::apply_with_confirm_timeout(&self.handles.changes, request).await?,
-            ))
+            let mut response =
+                confirm_change::apply_with_confirm_timeout(&self.handles.changes, request).await?;
+            response.change = response.change.map(v1::ApplyResponse::redacted);
+            Ok(Response::new(response))
         }
 
         async fn plan(
@@ -98,19 +99,11 @@ implement_service!(
             &self,
             request: Request<v1::GetRequest>,
         ) -> Result<Response<v1::GetResponse>, Status> {
-            let (requested, context) =
-                (request.get_ref().revision, CallContext::for_idempotent_call(&request));
-            let (response, stale) = read_desired_state::read_from_leader_or_local(
-                &self.handles.fleet,
-                context,
-                |state| read_desired_state::get_document(state, requested),
-                async |channels, address, context| {
-                    let request = context.request(v1::GetRequest { revision: requested });
-                    channels.control_client(address).get(request).await.map(Response::into_inner)
-                },
-            )
-            .await?;
-            Ok(Response::new(v1::GetResponse { stale: stale || response.stale, ..response }))
+            let revision = request.get_ref().revision;
+            let context = CallContext::for_idempotent_call(&request);
+            let response =
+                read_desired_state::read_document(&self.handles.fleet, context, revision).await?;
+            Ok(Response::new(response))
         }
 
         async fn status(

@@ -89,7 +89,9 @@ pub(in crate::document) fn validate_identifier(path: &str, text: &str, findings:
     if !IDENTIFIER_LEN.contains(&text.len()) {
         findings.report_length(path, text.len(), "bytes", &IDENTIFIER_LEN);
     } else if text.chars().any(char::is_control) {
-        findings.add(path.to_owned(), format!("{text:?} contains control characters"));
+        let is_user = path.ends_with(".user");
+        let subject = if is_user { "the name".to_owned() } else { format!("{text:?}") };
+        findings.add(path.to_owned(), format!("{subject} contains control characters"));
     }
 }
 

@@ -9,6 +9,7 @@ use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{At, Faults, Findings, Map, Value, format_list, string, write_list};
 use crate::document::grammar::{Key, Kind, literal};
+use crate::document::secrets::redact_urls;
 use crate::document::tls;
 use crate::model::EtcdSource;
 
@@ -65,7 +66,7 @@ pub(in crate::document) fn validate(path: &str, etcd: &EtcdSource, findings: &mu
         let path = format!("{endpoints_path}[{index}]");
         validate_url(&path, url, "password_file", findings);
         if !seen.insert(url) {
-            findings.add(path, format!("{url} is listed twice"));
+            findings.add(path, format!("{} is listed twice", redact_urls(url)));
         }
     }
     validate_credentials(path, etcd.user.as_deref(), etcd.password_file.as_deref(), findings);

@@ -12,6 +12,7 @@ use super::object_declarations::{Enumeration, Object};
 use super::validation_error::{Faults, nearest};
 use super::validation_rules::out_of_range_message;
 use super::value::Value;
+use crate::document::secrets::describe_value;
 use crate::model::text;
 
 /// A value together with its path in the tree.
@@ -154,7 +155,7 @@ pub fn list<'a, T>(
 ) -> Vec<T> {
     let Value::List(values) = at.value else {
         if let Value::Text(_) = at.value {
-            let found = at.value.describe();
+            let found = describe_value(&at.path, at.value);
             faults.hint(&at.path, format!("expected a list, found {found}"), "put it in [ ]");
         } else {
             report_wrong_type(&at, "a list", faults);
@@ -217,7 +218,7 @@ pub fn string(at: At<'_>, faults: &mut Faults) -> String {
         Value::Integer(_) | Value::Float(_) | Value::Bool(_) => {
             faults.hint(
                 &at.path,
-                format!("expected a string, found {}", at.value.describe()),
+                format!("expected a string, found {}", describe_value(&at.path, at.value)),
                 "put it in quotes",
             );
             String::new()
@@ -239,15 +240,6 @@ pub(crate) fn non_empty<T>(
         }
         read(at, faults)
     }
-}
-
-/// Like [`string`], but never includes the value in a fault.
-pub(crate) fn secret_string(at: At<'_>, faults: &mut Faults) -> String {
-    if let Value::Text(text) = at.value {
-        return text.clone();
-    }
-    faults.hint(&at.path, "expected a string", "put it in quotes");
-    String::new()
 }
 
 /// Returns a reader for an integer that fits `T`. `range` is not enforced; it only appears in the overflow message.
@@ -393,7 +385,7 @@ pub(crate) fn address(at: At<'_>, faults: &mut Faults) -> IpAddr {
 }
 
 pub(crate) fn report_wrong_type(at: &At<'_>, expected: &str, faults: &mut Faults) {
-    let message = format!("expected {expected}, found {}", at.value.describe());
+    let message = format!("expected {expected}, found {}", describe_value(&at.path, at.value));
     if matches!(at.value, Value::Null) && !at.path.is_empty() {
         faults.hint(&at.path, message, "remove the key, or give it a value");
     } else {

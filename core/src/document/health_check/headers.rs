@@ -12,8 +12,8 @@ use crate::model::{Header, HeaderValue, HttpCheck};
 #[rustfmt::skip]
 pub(crate) const HEADER: Object = Object { name: "Header", planned: &[], keys: &[
     Key::new("name", Kind::Text("name"), "Header name").required(),
-    Key::new("value", Kind::Text("text"), "Header value. Visible to everyone who can read the document").default("required, or `value_file`"),
-    Key::new("value_file", Kind::SecretFile, "File containing the header value; use it instead of `value` for secrets"),
+    Key::new("value", Kind::Text("text"), "Header value").default("required, or `value_file`"),
+    Key::new("value_file", Kind::SecretFile, "File containing the header value, instead of `value`"),
 ] };
 
 const HEADER_COUNT: RangeInclusive<usize> = 0..=16;
@@ -65,6 +65,8 @@ pub(super) fn validate(path: &str, headers: &[Header], findings: &mut Findings) 
         if !HEADER_NAME_LEN.contains(&name.len()) {
             findings.report_length(&key_path("name"), name.len(), "characters", &HEADER_NAME_LEN);
         } else if http::HeaderName::from_bytes(name.as_bytes()).is_err() {
+            // A value may follow the colon.
+            let name = name.split_inclusive(':').next().unwrap_or_default();
             findings
                 .add(key_path("name"), format!("invalid header name {name:?}"))
                 .hint("omit the colon, as in `X-Probe`");

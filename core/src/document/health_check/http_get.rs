@@ -58,7 +58,7 @@ pub(super) fn validate(path: &str, page: &HttpCheck, findings: &mut Findings) {
         findings.report_length(&key_path("path"), page.path.len(), "characters", &PATH_LEN);
     } else if !page.path.starts_with('/') || !page.path.chars().all(|c| c.is_ascii_graphic()) {
         findings
-            .add(key_path("path"), format!("invalid path {:?}", page.path))
+            .add(key_path("path"), "invalid path")
             .hint("it must start with `/`; encode spaces as `%20`");
     }
     if page.status.is_empty() {
@@ -74,7 +74,7 @@ pub(super) fn validate(path: &str, page: &HttpCheck, findings: &mut Findings) {
         if !BODY_REGEX_LEN.contains(&body.len()) {
             findings.report_length(&key_path("body"), body.len(), "characters", &BODY_REGEX_LEN);
         } else if let Err(error) = regex_lite::Regex::new(body) {
-            findings.add(key_path("body"), format!("invalid regular expression {body:?}: {error}"));
+            findings.add(key_path("body"), format!("invalid regular expression: {error}"));
         }
     }
     if let Some(digest) = &page.digest

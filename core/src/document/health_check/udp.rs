@@ -24,7 +24,7 @@ pub(super) fn validate(path: &str, exchange: &Exchange, findings: &mut Findings)
     if !PATTERN_LEN.contains(&payload.len()) {
         findings.report_length(&key_path, payload.len(), "characters", &PATTERN_LEN);
     } else if Pattern::read(payload).and_then(|it| it.bytes()).is_none_or(|it| it.is_empty()) {
-        findings.add(key_path, format!("invalid payload {payload:?}")).hint(HEX_FORMAT_HINT);
+        findings.add(key_path, "invalid payload").hint(HEX_FORMAT_HINT);
     }
     let Some(reply) = reply else { return };
     let key_path = format!("{path}.reply");
@@ -32,7 +32,7 @@ pub(super) fn validate(path: &str, exchange: &Exchange, findings: &mut Findings)
         findings.report_length(&key_path, reply.len(), "characters", &(0..=*PATTERN_LEN.end()));
     } else if Pattern::read(reply).is_none() {
         findings
-            .add(key_path, format!("invalid reply pattern {reply:?}"))
+            .add(key_path, "invalid reply pattern")
             .hint(format!("{HEX_FORMAT_HINT}; `X` is any digit"));
     }
 }

@@ -42,7 +42,7 @@ fn check_keys_are_validated_for_each_kind() {
         (tree!({ kind: "tcp", host: "a" }),         "host: only valid for checks of kind `tls`, `http`, `https`, `grpc` and `grpcs`; remove it"),
         (tree!({ kind: "http", verify: false }),    "verify: only valid for checks of kind `tls`, `https` and `grpcs`; remove it"),
         (tree!({ kind: "http", host: "a b" }),      "host: invalid host name \"a b\"; use only the name, such as `www.example.org`; `port` and `path` are separate keys"),
-        (tree!({ kind: "http", path: "up" }),       "path: invalid path \"up\"; it must start with `/`; encode spaces as `%20`"),
+        (tree!({ kind: "http", path: "up" }),       "path: invalid path; it must start with `/`; encode spaces as `%20`"),
         (tree!({ kind: "http", status: [] }),       "status: is empty; omit it to accept 200 to 299"),
         (tree!({ kind: "http", status: ["2xx"] }),  "status[0]: invalid status or range of statuses \"2xx\"; use `200`, or `200-299` with the lower one first; statuses are 100 to 599"),
         (tree!({ kind: "http", digest: "abc" }),    "digest: invalid MD5 sum \"abc\"; expected 32 hexadecimal digits, as `md5sum` and `genhash` print them"),
@@ -53,8 +53,8 @@ fn check_keys_are_validated_for_each_kind() {
         (tree!({ kind: "dns", name: "a b" }),       "name: \"a b\" is not a DNS name; expected dot-separated labels of 1 to 63 letters, digits, `-` and `_`"),
         (tree!({ kind: "smtp", helo: "a b" }),      "helo: invalid host name \"a b\"; use a name such as `lvs.example.org`; the default is the director's address"),
         (tree!({ kind: "udp", payload: "" }),       "payload: is empty: expected 1 to 2000 characters"),
-        (tree!({ kind: "udp", payload: "0x0aXX" }), "payload: invalid payload \"0x0aXX\"; use pairs of hex digits after `0x`, such as `0x0a1b`, or text that does not start with `0x`"),
-        (tree!({ kind: "udp", reply: "0x0" }),      "reply: invalid reply pattern \"0x0\"; use pairs of hex digits after `0x`, such as `0x0a1b`, or text that does not start with `0x`; `X` is any digit"),
+        (tree!({ kind: "udp", payload: "0x0aXX" }), "payload: invalid payload; use pairs of hex digits after `0x`, such as `0x0a1b`, or text that does not start with `0x`"),
+        (tree!({ kind: "udp", reply: "0x0" }),      "reply: invalid reply pattern; use pairs of hex digits after `0x`, such as `0x0a1b`, or text that does not start with `0x`; `X` is any digit"),
         (tree!({ kind: "grpc", service: "a b" }),   "service: invalid gRPC service name \"a b\"; use the full name, such as `shop.v1.Orders`"),
         (tree!({ kind: "ping", port: 7 }),          "port: only valid for checks of kind `tcp`, `tls`, `http`, `https`, `command`, `dns`, `smtp`, `udp`, `grpc` and `grpcs`; remove it"),
         (tree!({ kind: "tcp", headers: [] }),       "headers: only valid for checks of kind `http` and `https`; remove it"),
@@ -77,7 +77,7 @@ fn check_keys_are_validated_for_each_kind() {
         assert_eq!(faults_with_health_check(check), format!("pools[0].check.{expected}"));
     }
     let regex_fault = faults_with_health_check(tree!({ kind: "http", body: "(up" }));
-    assert!(regex_fault.starts_with("pools[0].check.body: invalid regular expression \"(up\": "));
+    assert!(regex_fault.starts_with("pools[0].check.body: invalid regular expression: "));
 }
 
 #[test]

@@ -91,7 +91,7 @@ fn notification_changes_appear_in_change_summary() {
     let lines: Vec<String> =
         documents.windows(2).flat_map(|pair| changes(&pair[0], &pair[1])).collect();
     assert_snapshot!(lines.join("\n"), @r"
-    fleet: notifications.mail to none -> [a@b]; notifications.webhooks http://a/b added
-    fleet: notifications.mail.to [a@b] -> [a@b, x@b]; notifications.mail.server e -> e:26; notifications.mail.tls none -> starttls; notifications.mail.timeout 30s -> 9s; notifications.webhooks http://a/b removed; notifications.webhooks https://a/b with the token in /t unverified added
+    fleet: notifications.mail to none -> [a@b]; notifications.webhooks http://a/(secret) added
+    fleet: notifications.mail.to [a@b] -> [a@b, x@b]; notifications.mail.server e -> e:26; notifications.mail.tls none -> starttls; notifications.mail.timeout 30s -> 9s; notifications.webhooks http://a/(secret) removed; notifications.webhooks https://a/(secret) with the token in /t unverified added
     ");
 }

@@ -65,7 +65,7 @@ fn invalid_pool_check_settings_are_rejected() {
     assert_snapshot!(text, @r#"
     pools[0].check[1]: duplicate of check[0]; remove it
     pools[0].check[1].port: 0 is outside 1 to 65535
-    pools[0].check[1].path: invalid path "up"; it must start with `/`; encode spaces as `%20`
+    pools[0].check[1].path: invalid path; it must start with `/`; encode spaces as `%20`
     pools[0].check.port: expected an integer, found the string "x"
     pools[0].check: 17 checks: expected 0 to 16
     pools[0].check: expected a map, found the string "tcp"

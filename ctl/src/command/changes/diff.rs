@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use lvsmesh_core::document::{self};
+use lvsmesh_core::document::{self, secrets};
+use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
@@ -71,14 +72,25 @@ impl Diff {
             }
         };
         let from = format!("revision {}", before.revision);
-        let changes = document::changes(&before.document, &after);
-        let json = Json { from: &from, to: &to, changes: &changes };
+        let (changes, secrets_compared) = compare(&before.document, &after);
+        let json = Json { from: &from, to: &to, changes: &changes, secrets_compared };
         let stdout =
             format_output(options.format(), &json, || render_changes(&from, &to, &changes))?;
         let exit_code = if changes.is_empty() { Exit::Success } else { Exit::ChangesPending };
         let stderr = if before.stale_warning.is_empty() { warning } else { before.stale_warning };
-        Ok(Outcome { stderr: stderr.to_owned(), exit_code, stdout })
+        let mut stderr = stderr.to_owned();
+        stderr.extend((!secrets_compared).then(|| format!("warning: {}\n", secrets::NOT_COMPARED)));
+        Ok(Outcome { stderr, exit_code, stdout })
     }
+}
+
+/// Returns the changes, and whether they cover secrets. They do not if either document has placeholders.
+fn compare(old: &Document, new: &Document) -> (Vec<String>, bool) {
+    if [old, new].into_iter().all(|it| secrets::placeholder_faults(it).is_empty()) {
+        return (document::changes(old, new), true);
+    }
+    let [old, new] = [old, new].map(secrets::redact_document);
+    (document::changes(&old, &new), false)
 }
 
 /// Shows the pending kernel changes of `node`, or of all nodes if `node` is empty.
@@ -122,6 +134,7 @@ struct Json<'a> {
     from: &'a str,
     to: &'a str,
     changes: &'a [String],
+    secrets_compared: bool,
 }
 
 #[derive(Debug, Serialize)]

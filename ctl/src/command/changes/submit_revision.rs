@@ -79,6 +79,7 @@ impl ChangeRequest {
         format: Format,
     ) -> Result<Outcome, Failure> {
         self.change_options.validate()?;
+        super::placeholders::refuse(client, &self.document).await?;
         let checked_revision = self.confirm(client, base).await?;
         self.expected_revision = self.expected_revision.or(checked_revision);
         let dry_run = self.change_options.dry_run;

@@ -112,6 +112,10 @@ fn render_export(
     document: &Document,
     known: &ExportContext,
 ) -> Result<Outcome, Failure> {
+    let placeholders = lvsmesh_core::document::secrets::placeholder_faults(document);
+    if !placeholders.is_empty() {
+        return Err(Failure::from_faults("the document", &placeholders));
+    }
     let Exported { text, notes, omitted_services } = match export {
         Export::Keepalived { node, .. } => {
             // A director of the running fleet that no group prefers ranks last.

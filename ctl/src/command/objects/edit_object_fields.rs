@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use lvsmesh_common::text::{self, Text};
+use lvsmesh_core::document::secrets::redact_revision_message;
 use lvsmesh_core::document::{self, Value};
 use lvsmesh_core::model::{Document, tiers};
 
@@ -180,7 +181,7 @@ pub(crate) async fn submit_edit(
 ) -> Result<Outcome, Failure> {
     change_options.validate()?;
     if change_options.message.is_empty() {
-        change_options.message = description.chars().take(200).collect();
+        change_options.message = redact_revision_message(description).chars().take(200).collect();
     }
     let client = options.client()?;
     let mut backoff = ConflictBackoff::new(options.connection.timeout);

@@ -13,6 +13,7 @@ use super::edit_object_fields::{Remove, Set, VIP};
 use super::key_help::key_help;
 use crate::client::{Client, Retry};
 use crate::command::changes::get::{DesiredState, fetch_latest_revision, fetch_revision_to_change};
+use crate::command::changes::placeholders;
 use crate::command::changes::submit_revision::{local_author, new_request_id};
 use crate::command::inspect::status::fetch_status;
 use crate::command::inspect::status::no_quorum_message;
@@ -130,6 +131,7 @@ async fn submit_document(
     document: &Document,
     message: String,
 ) -> Result<v1::ApplyResponse, Failure> {
+    placeholders::refuse(client, document).await?;
     let id = new_request_id();
     let request = v1::ApplyRequest {
         document: Some(v1::Document::from(document)),

@@ -15,6 +15,8 @@ impl From<&Event> for v1::Event {
     fn from(event: &Event) -> Self {
         Self {
             text: event.to_string(),
+            reason: event.shown_text(&event.reason),
+            target: event.shown_text(&event.target),
             uncommitted: event.number == 0,
             ..encode_without_text(event)
         }

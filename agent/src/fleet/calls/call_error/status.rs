@@ -34,10 +34,8 @@ impl From<CallError> for Status {
         }
         if let CallError::Rejected(Rejection::Stale { since, .. }) = &error {
             let revisions = since.iter().map(Into::into).collect();
-            let conflict = truncate_history(v1::HistoryResponse {
-                revisions,
-                ..v1::HistoryResponse::default()
-            });
+            let history = v1::HistoryResponse { revisions, ..v1::HistoryResponse::default() };
+            let conflict = truncate_history(history.redacted());
             trailers.insert_bin(CONFLICT, MetadataValue::from_bytes(&conflict.encode_to_vec()));
         }
         status
