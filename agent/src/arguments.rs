@@ -112,6 +112,9 @@ pub enum Command {
     },
     /// Remove all lvsmesh state from this machine's kernel, and delete its identity. Run it after `lvsctl node remove`.
     Leave {
+        /// Leave without asking, although the node is still a member.
+        #[arg(short, long)]
+        yes: bool,
         #[command(flatten)]
         common: Common,
     },

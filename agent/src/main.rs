@@ -22,6 +22,7 @@ use lvsmesh_agent::setup::{ConfigEdit, SharedOptions, instructions_after_init, j
 use lvsmesh_agent::setup::{bootstrap, doctor, enrol, leave, recover};
 use lvsmesh_agent::telemetry::{Telemetry, stderr};
 use lvsmesh_agent::{app, crash_guard, scripts};
+use lvsmesh_common::consent;
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::Role;
 use lvsmesh_proto::v1::ExamineResponse;
@@ -189,7 +190,7 @@ fn run_in_runtime(mut command: Command) -> Result<(), Failure> {
     | Command::Join { common, .. }
     | Command::Run { common }
     | Command::Recover(Recover::Inspect { common } | Recover::ForceNewFleet { common, .. })
-    | Command::Leave { common }
+    | Command::Leave { common, .. }
     | Command::Withdraw { common }) = &command
     else {
         return Ok(());
@@ -349,7 +350,12 @@ async fn execute(
                 .await
                 .map_err(map_error_with_hint(app::AppError::hint))?;
         }
-        Command::Leave { .. } => {
+        Command::Leave { yes, .. } => {
+            if !yes && let Some(harm) = leave::harm_of_leaving(&config, insecure).await {
+                consent::ask(&format!("warning: {harm}\nLeave anyway?")).map_err(|refusal| {
+                    Failure { error: harm, hint: Some(format!("nothing was changed: {refusal}")) }
+                })?;
+            }
             leave::leave(&config, insecure)
                 .await
                 .map_err(map_error_with_hint(bootstrap::BootstrapError::hint))?;

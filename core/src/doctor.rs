@@ -55,7 +55,7 @@ pub use leftovers::check_leftovers;
 pub use masquerade::{MasqueradeTrap, check_masquerade};
 pub use operator_expiry::LongLivedCertificate;
 pub use other_agents::AgentIntroduction;
-pub use roleless_operators::check_roleless_operators;
+pub use roleless_operators::{check_roleless_operators, roleless_operators_warning};
 pub use service_packets::PacketRoutes;
 
 pub const STRANGER_REMEDY: &str = "remove the address there, or set `arp_ignore` to 1 and `arp_announce` to 2 if it is a real server";

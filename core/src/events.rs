@@ -15,10 +15,9 @@ pub use integration_failures::FailureTracker;
 pub use leader_observation::{Fact, MonitoredComponent};
 pub use node_monitor::{ClusterSample, Leadership, NodeMonitor};
 pub use operator_messages::{ROLLBACK_REQUESTED, redact_operator_message};
-
-use crate::document::secrets::redact_urls;
 pub use outage_starts::OutageStarts;
 
+use crate::document::secrets::redact_urls;
 use crate::model::SetName;
 
 /// An entry in the fleet's event log.

@@ -518,7 +518,8 @@ implement_service!(
             &self,
             _: Request<v1::GetUpgradeRequest>,
         ) -> Result<Response<v1::GetUpgradeResponse>, Status> {
-            Ok(Response::new(upgrade::upgrade_status(&self.handles.fleet).await))
+            let has_tls = self.handles.doctor.credentials.is_some();
+            Ok(Response::new(upgrade::upgrade_status(&self.handles.fleet, has_tls).await))
         }
 
         async fn finalize_upgrade(

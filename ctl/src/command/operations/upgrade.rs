@@ -63,7 +63,9 @@ impl Upgrade {
     }
 }
 
-async fn fetch_upgrade_status(client: &Client) -> Result<v1::GetUpgradeResponse, Failure> {
+pub(crate) async fn fetch_upgrade_status(
+    client: &Client,
+) -> Result<v1::GetUpgradeResponse, Failure> {
     client
         .call(v1::GetUpgradeRequest {}, async |control, request| control.get_upgrade(request).await)
         .await

@@ -12,6 +12,7 @@ use crate::command::changes::get::{
     DesiredState, call_history_fresh, fetch_revision, fetch_revision_to_change,
 };
 use crate::command::consent::{self, shortened};
+use crate::command::operations::upgrade::fetch_upgrade_status;
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
 
@@ -105,9 +106,10 @@ impl ChangeRequest {
         }
         if plan.raised_cluster_version > 0 {
             let level = plan.raised_cluster_version;
-            let details = vec![
+            let mut details = vec![
                 "nodes cannot be downgraded afterwards; see `lvsctl upgrade status`".to_owned(),
             ];
+            details.extend(shortened("warning: ", &fetch_upgrade_status(client).await?.warnings));
             add(format!("raise the cluster version to {level}"), details);
         }
         Ok(harms)

@@ -5,6 +5,8 @@
 lvsmesh_document: ""
 # Put that document's VIP groups on trial, except those with a `trial` key of their own. The role never ends a trial.
 lvsmesh_trial: false
+# Apply the document although `lvsctl apply` would ask, as for an outage or for more than 10 removed objects.
+lvsmesh_allow_harmful_change: false
 # Extra text for agent.toml, such as tracked items.
 lvsmesh_config: ""
 # Let a director join that tracks nothing, although other directors have tracked items.
