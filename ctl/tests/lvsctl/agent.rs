@@ -27,6 +27,8 @@ pub(super) enum Behaviour {
     NodeUnreachable,
     /// Fails calls with this status.
     Fails(Box<Status>),
+    /// Fails only `Apply` with this status.
+    RefusesChanges(Box<Status>),
     Hangs,
 }
 
@@ -40,6 +42,7 @@ pub(super) struct MockAgent {
 #[derive(Debug, Default)]
 pub(super) struct RecordedRequests {
     pub(super) call_count: u32,
+    pub(super) apply_count: u32,
     pub(super) traceparent: Option<String>,
     pub(super) last_apply: Option<v1::ApplyRequest>,
     /// Confirmation window of the last apply, or 0 if it needed no confirmation.
@@ -59,6 +62,7 @@ impl MockAgent {
 
     fn record_apply(&self, applied: Option<v1::ApplyRequest>, confirm_within_ms: u64) {
         let mut recorded = self.recorded.lock().unwrap();
+        recorded.apply_count += 1;
         (recorded.last_apply, recorded.confirm_within_ms) = (applied, confirm_within_ms);
     }
 
@@ -80,7 +84,8 @@ impl MockAgent {
             Behaviour::Healthy
             | Behaviour::AllFields
             | Behaviour::NoQuorum
-            | Behaviour::NodeUnreachable => Ok(Response::new(response)),
+            | Behaviour::NodeUnreachable
+            | Behaviour::RefusesChanges(_) => Ok(Response::new(response)),
             Behaviour::Fails(status) => Err(Status::clone(status)),
             Behaviour::Hangs => std::future::pending().await,
         }
@@ -96,6 +101,9 @@ impl Control for MockAgent {
         request: Request<v1::ApplyRequest>,
     ) -> Result<Response<v1::ApplyResponse>, Status> {
         self.record_apply(Some(request.get_ref().clone()), 0);
+        if let Behaviour::RefusesChanges(status) = &self.behaviour {
+            return Err(Status::clone(status));
+        }
         let changes = vec!["services/web: added".to_owned()];
         self.respond(request, v1::ApplyResponse { revision: 4, changes, ..Default::default() })
             .await

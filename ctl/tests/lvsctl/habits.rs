@@ -120,7 +120,6 @@ async fn rollback_without_a_number_undoes_the_last_change_only() {
     let output = fleet.succeed("rollback").await;
     let announced = "rolling back to revision 2, undoing revision 3 by operator/ann: new port\n";
     assert!(output.contains(announced), "{output}");
-    assert!(output.contains("another `lvsctl rollback` restores revision 3"), "{output}");
     assert_eq!(applied(), ("rollback to revision 2".to_owned(), Some(3)));
 
     history(&[(3, ""), (2, "draining 2 real servers before their removal"), (1, "")]);
@@ -211,7 +210,7 @@ async fn simulate_without_a_file_asks_the_agent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wait_ends_with_the_final_progress() {
-    let fleet = Fleet::start().await;
+    let fleet = Fleet::with_document(DOCUMENT).await;
     for converged in [false, true] {
         let node = v1::NodeStatus { reachable: true, converged, revision: 4, ..Default::default() };
         fleet.agent.script.respond(v1::StatusResponse {

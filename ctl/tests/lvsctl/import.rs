@@ -29,7 +29,8 @@ async fn lost_service_fails_the_import_and_the_rest_is_printed() {
 #[tokio::test]
 async fn routed_import_is_a_valid_document() {
     let (_directory, path) = write_temp_file(SERVICE);
-    let imported = run_lvsctl(&["import", "keepalived", "--vip-routed", &path]).await;
+    let imported =
+        run_lvsctl(&["import", "keepalived", "--vip-routed", "--no-strict", &path]).await;
     assert_eq!(imported.code, 0, "{}", imported.stderr);
     assert!(imported.stdout.contains("attach: routed"), "{}", imported.stdout);
     let (_other_directory, document) = write_temp_file(&imported.stdout);

@@ -74,14 +74,18 @@ fn write_file(directory: &Path, name: &str, text: &str) -> PathBuf {
     path
 }
 
-fn failing_with(code: Code, message: &str, trailer: (&'static str, Vec<u8>)) -> Behaviour {
+fn status_with(code: Code, message: &str, trailer: (&'static str, Vec<u8>)) -> Box<Status> {
     let mut metadata = MetadataMap::new();
     if trailer.0.ends_with("-bin") {
         metadata.insert_bin(trailer.0, MetadataValue::from_bytes(&trailer.1));
     } else {
         metadata.insert(trailer.0, MetadataValue::try_from(trailer.1).unwrap());
     }
-    Behaviour::Fails(Box::new(Status::with_metadata(code, message, metadata)))
+    Box::new(Status::with_metadata(code, message, metadata))
+}
+
+fn failing_with(code: Code, message: &str, trailer: (&'static str, Vec<u8>)) -> Behaviour {
+    Behaviour::Fails(status_with(code, message, trailer))
 }
 
 fn failing_with_no_quorum() -> Behaviour {
@@ -143,11 +147,11 @@ async fn conflict_exits_with_5_and_lists_newer_revisions() {
     };
     let newer =
         v1::HistoryResponse { revisions: vec![revision], ..Default::default() }.encode_to_vec();
-    let (agent, recorded) = start_agent(failing_with(
+    let (agent, recorded) = start_agent(Behaviour::RefusesChanges(status_with(
         Code::Aborted,
         "at revision 4, not 3",
         ("lvsmesh-conflict-bin", newer),
-    ))
+    )))
     .await;
     let (other, other_recorded) = start_agent(Behaviour::Healthy).await;
     let (_directory, path) = write_temp_file(DOCUMENT);
@@ -160,6 +164,7 @@ async fn conflict_exits_with_5_and_lists_newer_revisions() {
         "apply",
         "-f",
         &path,
+        "--expected-revision=3",
     ])
     .await;
     assert_eq!(output.code, 5);
@@ -169,7 +174,7 @@ async fn conflict_exits_with_5_and_lists_newer_revisions() {
         output.stderr
     );
     assert_eq!(
-        (recorded.lock().unwrap().call_count, other_recorded.lock().unwrap().call_count),
+        (recorded.lock().unwrap().apply_count, other_recorded.lock().unwrap().apply_count),
         (1, 0),
         "no is no"
     );
@@ -208,7 +213,7 @@ async fn editing_commands_are_based_on_the_agents_current_document() {
         "{}",
         unedited.stderr
     );
-    assert_eq!(applied().expected_revision, None, "nothing was sent");
+    assert_eq!(recorded.lock().unwrap().apply_count, 1, "nothing was sent");
     let edited = edit("sed -i s/192.168.3.100/192.168.3.200/").await;
     assert_eq!(edited.code, 0, "{}", edited.stderr);
     let request = applied();
@@ -274,8 +279,12 @@ async fn doctor_reports_an_unreachable_node_as_a_finding() {
 #[tokio::test(flavor = "multi_thread")]
 async fn change_is_not_retried_on_another_agent_when_its_commit_is_uncertain() {
     let unconfirmed = ("lvsmesh-reason", b"unconfirmed".to_vec());
-    let (partitioned, recorded) =
-        start_agent(failing_with(Code::Unavailable, "not confirmed", unconfirmed)).await;
+    let (partitioned, recorded) = start_agent(Behaviour::RefusesChanges(status_with(
+        Code::Unavailable,
+        "not confirmed",
+        unconfirmed,
+    )))
+    .await;
     let (healthy, other_recorded) = start_agent(Behaviour::Healthy).await;
     let (_directory, path) = write_temp_file(DOCUMENT);
     let endpoints = ["--insecure", "--endpoint", &partitioned, "--endpoint", &healthy];
@@ -283,7 +292,7 @@ async fn change_is_not_retried_on_another_agent_when_its_commit_is_uncertain() {
     assert_eq!(output.code, 8, "{}", output.stderr);
     assert!(output.stderr.contains("not confirmed"), "{}", output.stderr);
     assert_eq!(
-        (recorded.lock().unwrap().call_count, other_recorded.lock().unwrap().call_count),
+        (recorded.lock().unwrap().apply_count, other_recorded.lock().unwrap().apply_count),
         (1, 0)
     );
 }
@@ -340,7 +349,7 @@ async fn node_remove_requires_yes_without_terminal() {
         run_lvsctl(&[&["--insecure", "--endpoint", &agent, "node", "remove"], more].concat()).await
     };
     let refused = remove(&["rs-1"]).await;
-    assert_eq!(refused.code, 2, "{}", refused.stderr);
+    assert_eq!(refused.code, 1, "{}", refused.stderr);
     let unknown = remove(&["web-1"]).await;
     assert_eq!(unknown.code, 4, "{}", unknown.stderr);
     assert!(unknown.stderr.contains("node `web-1` not found"), "{}", unknown.stderr);

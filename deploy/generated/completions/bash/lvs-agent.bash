@@ -565,7 +565,7 @@ _lvs__agent() {
             return 0
             ;;
         lvs__subcmd__agent__subcmd__join)
-            opts="-h --token --token-file --replace --name --roles --address --track-process --profile --start --config --insecure --help"
+            opts="-y -h --token --token-file --replace --yes --name --roles --address --track-process --profile --start --config --insecure --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -611,7 +611,7 @@ _lvs__agent() {
             return 0
             ;;
         lvs__subcmd__agent__subcmd__leave)
-            opts="-h --config --insecure --help"
+            opts="-y -h --yes --config --insecure --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -70,6 +70,7 @@ wan\t''
 adaptive\t''"
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l config -d 'The configuration file' -r -F
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l replace -d 'Rejoin under a new node ID, with the roles and addresses now in agent.toml. The agent must be stopped. The kernel state is not changed. On a new machine, replace the stopped node of the same name'
+complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -s y -l yes -d 'Join as a director that tracks nothing, although other directors have tracked items'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l start -d 'Enable and start the agent with systemd, and wait until this node has caught up with the fleet'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l insecure -d 'Run without TLS: anyone who can reach the port has full control of the fleet'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -s h -l help -d 'Print help'
@@ -92,6 +93,7 @@ complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand in-fleet" -l or-join
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand in-fleet" -l insecure -d 'Run without TLS: anyone who can reach the port has full control of the fleet'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand in-fleet" -s h -l help -d 'Print help'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand leave" -l config -d 'The configuration file' -r -F
+complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand leave" -s y -l yes -d 'Leave without asking, although the node is still a member'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand leave" -l insecure -d 'Run without TLS: anyone who can reach the port has full control of the fleet'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand leave" -s h -l help -d 'Print help'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand withdraw" -l config -d 'The configuration file' -r -F

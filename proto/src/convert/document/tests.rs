@@ -152,7 +152,7 @@ fn every_enum_value_round_trips_or_is_rejected_as_unsupported() {
         wire.pools[0].discovery = Some(v1::Discovery { source, ..Default::default() });
     }
     #[rustfmt::skip]
-    let fields: [(&str, SetEnumField); 26] = [
+    let fields: [(&str, SetEnumField); 27] = [
         ("NoQuorum",   |d, n| d.fleet.as_mut().unwrap().no_quorum = n),
         ("Failback",   |d, n| d.fleet.as_mut().unwrap().failback = n),
         ("WebhookFormat", |d, n| {
@@ -181,6 +181,7 @@ fn every_enum_value_round_trips_or_is_rejected_as_unsupported() {
         ("Scheduler",  |d, n| d.services[0].scheduler = n),
         ("Forwarding", |d, n| d.services[0].forwarding = n),
         ("Connections",       |d, n| d.fleet.as_mut().unwrap().ipvs.get_or_insert_default().connections = n),
+        ("IpForward",         |d, n| d.fleet.as_mut().unwrap().ipvs.get_or_insert_default().ip_forward = n),
         ("SysctlProfile",     |d, n| d.fleet.as_mut().unwrap().ipvs.get_or_insert_default().sysctls.get_or_insert_default().profile = n),
         ("SchedulerFlag",     |d, n| {
             d.services[0].scheduler = if n < 3 { 8 } else if n < 5 { 9 } else { 1 };
