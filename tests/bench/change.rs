@@ -12,7 +12,7 @@
 use std::fmt::Write as _;
 use std::io::{BufRead as _, BufReader};
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,12 +34,20 @@ struct Arguments {
     /// Number of weight changes.
     #[arg(long, default_value_t = 5)]
     rounds: u32,
+    /// Measure the `lvs-agent` and `lvsctl` in this directory, such as those of an earlier release.
+    #[arg(long)]
+    release: Option<PathBuf>,
 }
 
 fn main() {
     let arguments = Arguments::parse();
-    let options = Options { timing_profile: "wan".to_owned(), ..Options::default() };
-    let fleet = Fleet::start_on(reference_lab(), &options);
+    let options = Options {
+        timing_profile: "wan".to_owned(),
+        release_directory: arguments.release.clone(),
+        ..Options::default()
+    };
+    let mut fleet = Fleet::start_on(reference_lab(), &options);
+    fleet.ctl.release_directory.clone_from(&arguments.release);
     fleet.apply(&Document::vip_only());
     let watcher = RevisionWatcher::start(&fleet);
     println!("{:32} {:>9} {:>12} {:>5}", "command", "took", "written", "seen");
@@ -59,7 +67,7 @@ fn main() {
         std::thread::sleep(Duration::from_secs(2));
         let bytes = self::bytes_written(&fleet).saturating_sub(bytes_written);
         println!(
-            "{label:32} {:7.2} s {:8} KiB {:5}",
+            "{label:32} {:7.3} s {:8} KiB {:5}",
             elapsed.as_secs_f64(),
             bytes / 1024,
             watcher.revision_count() - revisions_before

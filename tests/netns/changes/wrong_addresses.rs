@@ -27,7 +27,7 @@ fn vip_on_the_wrong_interface_is_reported_and_the_advice_repairs_it() {
     assert!(!run(&cluster, advice.expect("a next step")).contains("warning"));
     cluster.wait_for_output(A, "status", 0, "SERVING");
 
-    let output = run(&cluster, "vip set shop addresses=[203.0.113.10]");
+    let output = run(&cluster, "vip set shop addresses=[203.0.113.10] --yes");
     assert!(!output.contains("warning"), "{output}");
     cluster.wait_for_output(A, "status", 0, "SERVING");
     assert!(
@@ -38,7 +38,7 @@ fn vip_on_the_wrong_interface_is_reported_and_the_advice_repairs_it() {
             .contains("203.0.113.10 of VIP group shop is in no subnet")
     );
 
-    let output = run(&cluster, "vip set shop interface=tun0");
+    let output = run(&cluster, "vip set shop interface=tun0 --yes");
     assert!(output.contains("tun0 has no MAC address on lvs-2"), "{output}");
 }
 
