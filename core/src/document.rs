@@ -13,6 +13,7 @@ mod address_labels;
 mod change_rules;
 pub(crate) mod changed_keys;
 mod discovery;
+mod draft;
 mod failover_sets;
 pub mod feature_level;
 mod fleet_settings;
@@ -38,12 +39,14 @@ mod warnings;
 
 pub use change_rules::added_violations;
 pub use discovery::is_url;
+pub use draft::{Draft, missing_check_fault};
 pub use failover_sets::members::{
     failover_set_faults, failover_set_warnings, sets_without_voter, sync_loop,
 };
 pub use grammar::FirstFaults;
 use grammar::{At, Difference, Faults, Findings, Map, write_list, write_object};
 pub use grammar::{Change, Detail, Effect, Fault, Key, Kind, Object, Value};
+pub use pool::NO_CHECK;
 pub(crate) use routed_vips::routing_loop_message;
 pub use routed_vips::{abandoned_groups, attach_changes, routing_loops};
 pub(crate) use vip::groups_by_scoped_address;
@@ -96,7 +99,8 @@ pub fn objects() -> impl Iterator<Item = &'static Object> {
     all.into_iter()
 }
 
-/// Decodes a document and checks every rule that does not depend on the fleet's state.
+/// Decodes a document and checks every rule that does not depend on the fleet's state. Omitted keys have the meaning
+/// that they have in a gRPC message. What a person has written is read as a [`Draft`].
 ///
 /// # Errors
 ///
@@ -134,7 +138,7 @@ pub fn decode_committed(value: &Value) -> Result<Document, Vec<Fault>> {
     if faults.is_empty() { Ok(document) } else { Err(faults) }
 }
 
-/// Encodes a document, including defaults. [`decode`] returns the same document from the result.
+/// Encodes a document, including defaults. [`decode`] and [`Draft`] return the same document from the result.
 ///
 /// The result contains [`secrets`], so the caller decides what to display.
 #[must_use]

@@ -28,7 +28,7 @@ use crate::time::Mono;
 /// The reason why a real server is down. Displays as one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unhealthy {
-    /// The server is new, its pool has `new_servers: down`, and its health checks have no result yet.
+    /// The server is new, and waits for the first result of its health checks: see [`model::NewServers`].
     Unprobed,
     /// A health check from a director fails.
     Failed(String),

@@ -31,8 +31,11 @@ impl Feature {
         Self::new(11, "NAT services that do not turn the director into a router");
     pub const VIEWER_BY_DEFAULT: Self =
         Self::new(11, "read-only access for operator certificates that name no role");
+    pub const CHECKED_NEW_SERVERS: Self =
+        Self::new(11, "new real servers that wait for their first health check by default");
 
-    pub const ALL: [Self; 2] = [Self::NARROW_FORWARDING, Self::VIEWER_BY_DEFAULT];
+    pub const ALL: [Self; 3] =
+        [Self::NARROW_FORWARDING, Self::VIEWER_BY_DEFAULT, Self::CHECKED_NEW_SERVERS];
 
     /// # Panics
     ///

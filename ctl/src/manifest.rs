@@ -3,8 +3,7 @@
 use std::path::Path;
 
 use lvsmesh_common::text::{self, Text};
-use lvsmesh_core::document::{self, Value};
-use lvsmesh_core::model::Document;
+use lvsmesh_core::document::{Draft, Value};
 
 use crate::error::{Exit, Failure};
 
@@ -26,11 +25,11 @@ impl FileOrigin {
 }
 
 /// Reads the document in `path`, or on standard input if that is `-`.
-pub(crate) fn read(path: &Path) -> Result<Document, Failure> {
-    read_with_origin(path).map(|(document, _)| document)
+pub(crate) fn read(path: &Path) -> Result<Draft, Failure> {
+    read_with_origin(path).map(|(draft, _)| draft)
 }
 
-pub(crate) fn read_with_origin(path: &Path) -> Result<(Document, FileOrigin), Failure> {
+pub(crate) fn read_with_origin(path: &Path) -> Result<(Draft, FileOrigin), Failure> {
     let (name, text) = read_text(path)?;
     let parsed = text::yaml(&text);
     if !matches!(parsed, Ok(Value::Map(_)))
@@ -46,9 +45,8 @@ pub(crate) fn read_with_origin(path: &Path) -> Result<(Document, FileOrigin), Fa
     if tree == Value::Null {
         return Err(Failure::new(Exit::Failed, format!("{name} contains no document")));
     }
-    let document =
-        document::decode(&tree).map_err(|faults| Failure::from_faults(&name, &faults))?;
-    Ok((document, FileOrigin::of(text.as_str())))
+    let draft = Draft::read(&tree).map_err(|faults| Failure::from_faults(&name, &faults))?;
+    Ok((draft, FileOrigin::of(text.as_str())))
 }
 
 /// Reads `path`, or standard input for `-`. Returns the input's name for messages, and its text.

@@ -4,7 +4,7 @@ fleet:
   name: reference
   ipvs:
     connections: keep
-    sync: { interface: eth0, id: 51 }
+    sync: { interface: eth0 }
     timeouts: { tcp: 15m, tcp_fin: 2m, udp: 5m }
     sysctls:
       profile: recommended

@@ -15,19 +15,23 @@ pools:
   - name: api                                           # etcdctl put /lvsmesh/api/rs-1 '{"targets": ["192.168.3.3:81"], "weight": 3}'
     discovery:
       etcd: { prefix: /lvsmesh/api/, endpoints: ["https://etcd-1:2379", "https://etcd-2:2379"] }
+    check: { kind: tcp }
   - name: shopfront                                     # pods that are ready
     discovery:
       kubernetes: { service: shopfront, port: http, url: "https://192.168.3.20:6443", token_file: /etc/lvsmesh/secrets/kubernetes, ca_file: /etc/lvsmesh/secrets/kubernetes-ca }
   - name: mail
     discovery:
       dns: { name: _smtp._tcp.example.org, record: srv }
+    check: { kind: smtp }
   - name: news                                          # Prometheus' http_sd format
     discovery:
       http: { url: "https://inventory.example.org/news.json" }
+    check: { kind: tcp }
   - name: files
     discovery:
       file: { path: /srv/lvsmesh/files.json }
       hold_back: 0s                                     # accept large removals at once
+    check: { kind: tcp }
 services:
   - { name: shop, vip: web, port: 80, pool: shop }
   - { name: api, vip: web, port: 81, pool: api }

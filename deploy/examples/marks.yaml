@@ -13,6 +13,7 @@ pools:
     real_servers:
       - { address: 192.168.3.3, port: 0, weight: 1 }      # 0: each packet keeps the port that it was sent to
       - { address: 192.168.3.4, port: 0, weight: 1 }
+    check: { kind: tcp, port: 80 }
 services:
   - name: shop
     vip: shop

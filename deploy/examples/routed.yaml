@@ -2,7 +2,7 @@
 fleet:
   name: example
   ipvs:
-    sync: { interface: eth0, id: 7 }                      # optional: keeps connections when the pool changes and the router then moves them
+    sync: { interface: eth0 }                             # optional: keeps connections when the pool changes and the router then moves them
 vips:
   - name: web
     addresses: [198.51.100.10, "2001:db8::10"]

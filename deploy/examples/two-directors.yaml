@@ -16,5 +16,6 @@ pools:
     real_servers:
       - { address: 192.168.3.3, port: 80, weight: 1 }
       - { address: 192.168.3.4, port: 80, weight: 1 }
+    check: { kind: tcp }
 services:
   - { name: web, vip: web, port: 80, protocol: tcp, scheduler: wlc, forwarding: dr, pool: web }

@@ -256,6 +256,6 @@ fn describe_values(kind: Kind) -> String {
         Kind::Map(_) => "map".to_owned(),
         Kind::List(Kind::Map(_)) => "list".to_owned(),
         Kind::List(item) => format!("list: {}", describe_values(*item)),
-        Kind::OneOrList(item) => format!("{} or list", describe_values(*item)),
+        Kind::OneOrList(item) => format!("{}, list or `none`", describe_values(*item)),
     }
 }

@@ -1,7 +1,7 @@
 //! The JSON Schema of the document, from the declarations of its keys. It covers names, types and ranges; `lvsctl lint`
 //! checks the rest.
 
-use lvsmesh_core::document::{DOCUMENT, Key, Kind, Object, objects};
+use lvsmesh_core::document::{DOCUMENT, Key, Kind, NO_CHECK, Object, objects};
 use lvsmesh_core::model::text;
 use serde_json::{Map, Value, json};
 
@@ -65,7 +65,7 @@ fn value_schema(kind: Kind) -> Value {
         }
         Kind::List(item) => json!({ "type": "array", "items": value_schema(*item) }),
         Kind::OneOrList(item) => {
-            json!({ "anyOf": [value_schema(*item), value_schema(Kind::List(item))] })
+            json!({ "anyOf": [value_schema(*item), value_schema(Kind::List(item)), { "const": NO_CHECK }] })
         }
     }
 }

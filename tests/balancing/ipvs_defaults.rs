@@ -241,7 +241,7 @@ impl Scene {
     fn check_persistent_clients(&self) {
         let servers = [LVS_2.1, RS_1.1];
         let pool = format!(
-            "  - {{ name: sticky, discovery: {{ file: {{ path: {} }}, drain: 1h }} }}\n",
+            "  - {{ name: sticky, check: none, discovery: {{ file: {{ path: {} }}, drain: 1h }} }}\n",
             self.publish(&servers).display()
         );
         let service = format!(

@@ -30,7 +30,7 @@ impl Drop for ModuleLoadingGuard {
 fn tunnel_document(scheduler: &str) -> Document {
     let pools_and_services = format!(
         "pools:
-  - {{ name: web, real_servers: [{{ address: {}, port: 80 }}] }}
+  - {{ name: web, check: none, real_servers: [{{ address: {}, port: 80 }}] }}
 services:
   - {{ name: web, vip: web, port: 80, scheduler: {scheduler}, forwarding: tunnel, pool: web }}
 ",

@@ -28,7 +28,7 @@ fn new_clients_get_the_new_server_and_open_connections_go_on() {
         Options { dedicated_directors: true, without_witness: true, ..Options::default() };
     let mut fleet = Fleet::start_on(lab, &options);
     let pools_and_services = format!(
-        "pools: [{{ name: web, discovery: {{ drain: 1h, file: {{ path: {file:?}, interval: 500ms }} }} }}]
+        "pools: [{{ name: web, check: none, discovery: {{ drain: 1h, file: {{ path: {file:?}, interval: 500ms }} }} }}]
 services: [{{ name: web, vip: web, port: 80, scheduler: rr, forwarding: dr, pool: web }}]");
     let extra_fleet_keys = ", no_quorum: auto".to_owned();
     fleet.apply(&Document { extra_fleet_keys, pools_and_services, ..Document::vip_only() });

@@ -12,7 +12,7 @@ fn fleet_with_four_servers() -> (Fleet, u64) {
     let fleet = Fleet::start();
     let servers = [1, 2, 3, 4].map(|host| format!("{{ address: 192.168.3.5{host}, port: 80 }}"));
     let pools_and_services = format!(
-        "pools: [{{ name: web, real_servers: [{}] }}]
+        "pools: [{{ name: web, check: none, real_servers: [{}] }}]
 services: [{{ name: web, vip: web, port: 80, pool: web, probe: false }}]",
         servers.join(", ")
     );

@@ -28,7 +28,7 @@ fn document_strategy() -> impl Strategy<Value = (Document, Vec<u16>)> {
         for (port, (servers, weight, scheduler)) in ports.iter().zip(settings) {
             let server = |address: &Ipv4Addr| format!("{{ address: {address}, port: {port}, weight: {weight} }}");
             let servers: Vec<String> = servers.iter().map(server).collect();
-            pools += &format!("  - {{ name: p{port}, real_servers: [{}] }}\n", servers.join(", "));
+            pools += &format!("  - {{ name: p{port}, check: none, real_servers: [{}] }}\n", servers.join(", "));
             services += &format!("  - {{ name: s{port}, vip: web, port: {port}, scheduler: {scheduler}, pool: p{port} }}\n");
         }
         // With these sysctls the kernel expires broken connections, so they are not counted twice.

@@ -147,7 +147,7 @@ fn held_and_routed_groups_coexist_on_dual_role_directors() {
     let mixed_document = document("", "", "", equal_weights(2)).replace(
         "pools:\n",
         "- { name: held, addresses: [192.168.3.100], interface: eth0, vrrp: { vrid: 51 } }\npools:\n\
-         - { name: own, real_servers: [{ address: 192.168.3.11, port: 80 }, { address: 192.168.3.12, port: 80 }, { address: 192.168.3.13, port: 80 }] }\n",
+         - { name: own, check: none, real_servers: [{ address: 192.168.3.11, port: 80 }, { address: 192.168.3.12, port: 80 }, { address: 192.168.3.13, port: 80 }] }\n",
     ) + "- { name: held, vip: held, port: 80, pool: own }\n";
     let is_routed = |line: &&str| line.contains("name: web,") || line.contains("vip: web,");
     fleet.apply(

@@ -49,7 +49,7 @@ fn open_connections(fleet: &Fleet, clients: std::ops::Range<u32>) {
 
 fn fail_back_with(count: u32) {
     let pools_and_services = format!(
-        "pools: [{{ name: web, real_servers: [{{ address: {}, port: 80 }}] }}]
+        "pools: [{{ name: web, check: none, real_servers: [{{ address: {}, port: 80 }}] }}]
 services: [{{ name: web, vip: web, port: 80, pool: web, probe: false }}]",
         RS_1.1
     );
@@ -87,7 +87,7 @@ fn failback_completes_with_150000_connections() {
 /// The second director is also a real server, so as a standby it has no services and no counters.
 fn fail_back_without_counters(count: u32) {
     let pools_and_services = format!(
-        "pools: [{{ name: web, real_servers: [{{ address: {}, port: 80 }}, {{ address: {}, port: 80, weight: 0 }}] }}]
+        "pools: [{{ name: web, check: none, real_servers: [{{ address: {}, port: 80 }}, {{ address: {}, port: 80, weight: 0 }}] }}]
 services: [{{ name: web, vip: web, port: 80, pool: web, probe: false }}]",
         RS_1.1, LVS_2.1
     );
@@ -135,7 +135,7 @@ fn flows_tied_to_a_removed_server(one_packet: bool) -> usize {
         let servers =
             Vec::from_iter(servers.iter().map(|it| format!("{{ address: {it}, port: 9 }}")));
         let pools_and_services = format!(
-            "pools: [{{ name: dns, real_servers: [{}] }}]
+            "pools: [{{ name: dns, check: none, real_servers: [{}] }}]
 services: [{{ name: dns, vip: web, port: 9, protocol: udp, scheduler: rr, pool: dns, one_packet: {one_packet} }}]",
             servers.join(", ")
         );

@@ -122,7 +122,7 @@ fn assert_sorry_server_takes_over(deployment: &mut ReferenceDeployment) {
     real_servers: [{{ address: {}, port: 80 }}]
     check: {{ kind: tcp, interval: 500ms, timeout: 1s, retries: 1, delay_before_retry: 200ms }}
     sorry: spare
-  - {{ name: spare, real_servers: [{{ address: {}, port: 80 }}] }}
+  - {{ name: spare, check: none, real_servers: [{{ address: {}, port: 80 }}] }}
 services:
   - {{ name: web, vip: web, port: 80, pool: web }}
 ",

@@ -108,7 +108,7 @@ fn document_with_weight(arguments: &Arguments, weight: u32) -> String {
     for service_index in 0..arguments.services {
         let port = 1000 + service_index;
         // Writing to a String cannot fail.
-        let _ = write!(pools, "- name: s{service_index}\n  real_servers:\n");
+        let _ = write!(pools, "- name: s{service_index}\n  check: none\n  real_servers:\n");
         for number in 0..arguments.real_servers {
             let weight =
                 if (service_index, number) == (arguments.services / 2, 3) { weight } else { 1 };

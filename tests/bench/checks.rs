@@ -233,7 +233,7 @@ fn benchmark_document(options: &Options, with_checks: bool) -> String {
         .collect();
     let check = match with_checks {
         true => format!("    check: {{ kind: tcp, interval: {}ms }}\n", options.interval),
-        false => String::new(),
+        false => "    check: none\n".to_owned(),
     };
     format!(
         "fleet: {{ name: {FLEET} }}

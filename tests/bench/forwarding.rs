@@ -119,7 +119,7 @@ fn start_fleet(path: Path) -> Fleet {
         });
         document.attach = "responder";
         document.pools_and_services = format!(
-            "pools: [{{ name: web, real_servers: [{}] }}]\nservices:\n{}",
+            "pools: [{{ name: web, check: none, real_servers: [{}] }}]\nservices:\n{}",
             servers.join(", "),
             services.concat()
         );

@@ -62,7 +62,7 @@ fn document_with_probes(probes_enabled: bool) -> String {
     let entries = (1000..2000).map(|port: u16| {
         (
             format!(
-                "- {{ name: p{port}, real_servers: [{{ address: {}, port: {port} }}] }}\n",
+                "- {{ name: p{port}, check: none, real_servers: [{{ address: {}, port: {port} }}] }}\n",
                 RS_1.1
             ),
             format!("- {{ name: s{port}, port: {port}, pool: p{port}, {keys} }}\n"),

@@ -264,6 +264,7 @@ vips:
 pools:
   - name: web
     real_servers: [{real_servers}]
+    check: none
 services:
   - {{ name: web, vip: web, port: 80, protocol: tcp, forwarding: dr, pool: web }}
 ",

@@ -38,7 +38,7 @@ pub struct Document {
     pub extra_vrrp_keys: String,
     /// Additional VIP groups, as YAML list items indented by two spaces.
     pub extra_vip_groups: String,
-    /// Extra keys of `fleet`, such as `, ipvs: { connections: keep }`.
+    /// Extra keys of `fleet`, such as `, ipvs: { connections: keep }`. Unless they set `no_quorum`, it is `strict`.
     pub extra_fleet_keys: String,
     /// Pools and services, as YAML.
     pub pools_and_services: String,
@@ -91,7 +91,7 @@ services:
                 real_servers.iter().map(|it| format!("{{ address: {it}, port: {port} }}"));
             let servers = Vec::from_iter(servers).join(", ");
             let gateway = if method == "nat" { ", gateway: inside" } else { "" };
-            pools += &format!("  - {{ name: {method}, real_servers: [{servers}] }}\n");
+            pools += &format!("  - {{ name: {method}, check: none, real_servers: [{servers}] }}\n");
             services += &format!(
                 "  - {{ name: {method}, vip: web, port: {port}, pool: {method}, scheduler: rr,
       forwarding: {method}{gateway} }}\n"
@@ -120,8 +120,10 @@ services:
             pools_and_services,
         } = self;
         let auth = if *vrrp_version == 2 { ", auth: { pass: \"1111\" }" } else { "" };
+        let policy =
+            if extra_fleet_keys.contains("no_quorum") { "" } else { ", no_quorum: strict" };
         format!(
-            r"fleet: {{ name: {FLEET}{extra_fleet_keys} }}
+            r"fleet: {{ name: {FLEET}{policy}{extra_fleet_keys} }}
 vips:
   - name: web
     addresses: [{addresses}]

@@ -9,7 +9,7 @@ use lvsmesh_core::failover::Hold;
 use lvsmesh_core::health::service_health::{Facts, Level};
 use lvsmesh_core::kernel_target::discovery_pause;
 use lvsmesh_core::kernel_target::{explain, sorry_pool_activity};
-use lvsmesh_core::model::{Discovery, Pool, PoolSource, SetName};
+use lvsmesh_core::model::{Pool, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;
 
@@ -20,7 +20,7 @@ use super::{Sources, raft_status, served_state};
 /// where a 1 would be misleading.
 pub(super) fn real_server_up_samples(state: &State) -> Vec<Sample> {
     let mut samples = Vec::new();
-    let has_health = |pool: &&Pool| !pool.checks.is_empty() || reports_health(&pool.source);
+    let has_health = |pool: &&Pool| !pool.checks.is_empty() || pool.source.reports_health();
     for pool in state.document().pools.iter().filter(has_health) {
         for real_server in state.real_servers(pool) {
             let address = SocketAddr::new(real_server.address, real_server.port);
@@ -30,18 +30,6 @@ pub(super) fn real_server_up_samples(state: &State) -> Vec<Sample> {
         }
     }
     samples
-}
-
-const fn reports_health(source: &PoolSource) -> bool {
-    let PoolSource::Discovery(source) = source else { return false };
-    match source {
-        Discovery::Consul(_) | Discovery::Kubernetes(_) | Discovery::Nacos(_) => true,
-        Discovery::File(_)
-        | Discovery::Dns(_)
-        | Discovery::Http(_)
-        | Discovery::Etcd(_)
-        | Discovery::Push => false,
-    }
 }
 
 pub(super) fn suspect_samples(state: &State) -> Vec<Sample> {

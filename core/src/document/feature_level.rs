@@ -5,8 +5,8 @@
 
 use super::grammar::simple_fields::Settings;
 use super::{ipvs, pool, service, vip, vrrp};
-use crate::model::Document;
-use crate::version::OLDEST;
+use crate::model::{Document, NewServers};
+use crate::version::{Feature, OLDEST};
 
 /// A key or command that requires a feature level above [`OLDEST`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +29,11 @@ pub fn needs(document: &Document) -> Vec<Need> {
     }
     for (index, pool) in document.pools.iter().enumerate() {
         needs.extend(object_needs(|| format!("pools[{index}]"), &pool::SETTINGS, pool));
+        needs.extend((pool.new_servers == NewServers::Auto).then(|| Need {
+            path: format!("pools[{index}].new_servers"),
+            word: pool.new_servers.name().to_owned(),
+            level: Feature::CHECKED_NEW_SERVERS.level(),
+        }));
     }
     for (index, service) in document.services.iter().enumerate() {
         needs.extend(object_needs(|| format!("services[{index}]"), &service::SETTINGS, service));
@@ -65,7 +70,6 @@ mod tests {
     use crate::document::grammar::simple_fields::Setting;
     use crate::document::{Key, Kind};
     use crate::model::Pool;
-    use crate::version::Feature;
 
     const NEWER: Settings<Pool> = Settings {
         bound: &[Setting::<Pool>::new(

@@ -40,7 +40,8 @@ settings! {
         => fwmark.omit_default();
     Key::new("interval", Kind::Duration(&INTERVAL), "Time between probes; keepalived's `delay_loop`")
         .defaults_to(literal!("6s")) => interval;
-    Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of a probe").defaults_to(literal!("3s")) => timeout;
+    Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of a probe").defaults_to(literal!("3s"))
+        .in_files("`3s`, or `5s` for `udp` without `reply`") => timeout;
     Key::new("retries", Kind::Number(&RETRIES),
         "Failed retries before a real server is down. `fall: N` means `retries: N-1`").defaults_to(literal!(3))
         .with_alternative(&Key::new("fall", Kind::Number(&FALL),

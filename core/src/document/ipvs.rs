@@ -47,7 +47,7 @@ settings! {
     Key::new("interface", Kind::Text("1 to 15 bytes"), "Interface of the sync daemon").required() => interface;
     Key::new("id", Kind::Number(&SYNC_ID),
         "Sync ID, which separates fleets on the same network segment. A receiver with ID 0 accepts any sender")
-        .defaults_to(literal!(0)) => id;
+        .defaults_to(literal!(0)).in_files("1 to 255, from the fleet's name") => id;
     Key::new("group", Kind::Text("multicast address"), "Destination address").defaults_to(literal!("224.0.0.81"));
     Key::new("port", Kind::Number(&PORT), "UDP port").defaults_to(literal!(8848)) => port;
     Key::new("ttl", Kind::Number(&SYNC_TTL), "Multicast TTL").defaults_to(literal!(1)) => ttl;

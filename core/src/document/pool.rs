@@ -13,8 +13,8 @@ use super::grammar::{
 };
 use super::health_check;
 use crate::document::grammar::{Key, Kind, literal};
-pub use health_check_list::CHECKS;
 pub(super) use health_check_list::check_path;
+pub use health_check_list::{CHECKS, NO_CHECK};
 
 use super::{discovery, real_server, sorry_pool};
 use crate::model::{Document, Guard, NewServers, OnFailure, Pool, PoolSource, text};
@@ -26,8 +26,9 @@ settings! {
         "Static real servers. `[]` is an empty pool").up_to(250_000).default("required, or `discovery`");
     Key::new("discovery", Kind::Map(&discovery::DISCOVERY), "One discovery source");
     Key::new("check", Kind::OneOrList(&Kind::Map(&health_check::CHECK)),
-        "Health checks, all of which must pass: up to 16 for a real server and 1024 for a pool. A real server without \
-        one counts as up").up_to(1024);
+        "Health checks, all of which must pass: up to 16 for a real server and 1024 for a pool. With `none`, every \
+        real server counts as up").up_to(1024)
+        .default("required if a service uses the pool, unless its source reports health");
     Key::new("min_healthy", Kind::Number(&MIN_HEALTHY),
         "Health checks never reduce the pool below this many real servers").defaults_to(literal!(0)) => min_healthy;
     Key::new("sorry", Kind::Name, "Fallback pool, used while this pool is below `quorum`");
@@ -40,8 +41,9 @@ settings! {
         "What happens to a real server that fails its health check. `remove` ends its connections. `drain` keeps them, \
         with weight 0").defaults_to(literal!("remove")) => on_failure.omit_default();
     Key::new("new_servers", Kind::Word(&NEW_SERVERS),
-        "State of a new real server until its first check result. A real server that is already up in another pool \
-        starts as up").defaults_to(literal!("up")) => new_servers.omit_default();
+        "State of a new real server until its first check result. With `auto`, it is down while another real server \
+        is ready. A real server that is already up in another pool starts as up").defaults_to(literal!("up"))
+        .in_files("`auto`, or `up` below cluster version 11") => new_servers.write_if(|pool| !pool.checks.is_empty());
     Key::new("slow_start", Kind::Duration(&SLOW_START),
         "A recovered or undrained server reaches its weight in ten steps over this time") => slow_start.omit_default();
     Key::new("suspect", Kind::Boolean,
@@ -90,7 +92,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Pool {
             PoolSource::Listed(Vec::new())
         }
     };
-    let checks = map.optional("check", health_check_list::read);
+    let checks = map.optional("check", health_check_list::read).flatten();
     for key in ["on_failure", "new_servers", "suspect"] {
         if checks.is_none() && map.contains_key(key) {
             let message = "has no effect without a health check";
@@ -107,7 +109,8 @@ pub(super) fn write(pool: &Pool) -> Value {
         PoolSource::Discovery(discovered) => (None, Some(discovery::write(discovered, pool.guard))),
     };
     let [sorry_pool_name, quorum, hysteresis] = sorry_pool::write(pool.sorry.as_ref());
-    let (name, checks) = (Some(pool.name.as_str().into()), health_check_list::write(&pool.checks));
+    let (name, checks) =
+        (Some(pool.name.as_str().into()), Some(health_check_list::write(&pool.checks)));
     SETTINGS.write(pool, [name, listed, discovered, checks, sorry_pool_name, quorum, hysteresis])
 }
 

@@ -23,6 +23,7 @@ macro_rules! tree {
 
 // Declared after `tree!` so that they can use the macro.
 mod declarations;
+mod draft;
 mod every_key;
 mod routers;
 mod secrets;

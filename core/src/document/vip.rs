@@ -32,7 +32,9 @@ settings! {
         "Network interface for the VIPs on each director").default("required, unless routed");
     Key::new("attach", Kind::Word(&ATTACH),
         "Whether the holder answers ARP and NDP for the addresses, or adds them to the interface, or all directors \
-         announce them by BGP").defaults_to(literal!("responder"));
+         announce them by BGP").defaults_to(literal!("responder"))
+        .in_files("as before in an existing group; otherwise `responder` with services or a virtual MAC, and \
+                   `address` without");
     Key::new("preference", Kind::List(&Kind::Name),
         "Preferred directors, best first. Others follow by node ID").up_to(1000)
         => preference.write_if(|vip| !vip.is_routed());
@@ -71,7 +73,8 @@ settings! {
     Key::new("keep_prefix", Kind::Boolean,
         "Adds one IPv4 VIP in each subnet with its prefix length instead of as a host address, unless an address of \
          the machine overlaps that subnet. Requires `attach: address`")
-        .defaults_to(literal!(false)) => keep_prefix.appended();
+        .defaults_to(literal!(false)).in_files("on, if an IPv4 address has a prefix length and `attach` is `address`")
+        => keep_prefix.appended().write_default_if(Vip::can_keep_prefix);
 }
 
 settings! {
@@ -323,6 +326,13 @@ fn address_path(group_path: &str, vip: &Vip, index: usize) -> String {
     match index.checked_sub(vip.advertised().len()) {
         None => format!("{group_path}.addresses[{index}]"),
         Some(index) => format!("{group_path}.excluded[{index}]"),
+    }
+}
+
+impl Vip {
+    /// Whether `keep_prefix` would have an address to apply to.
+    pub(super) fn can_keep_prefix(&self) -> bool {
+        self.attach == Attach::Address && self.prefixes.keys().any(IpAddr::is_ipv4)
     }
 }
 

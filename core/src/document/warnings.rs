@@ -1,7 +1,9 @@
 //! Warnings about valid documents that may not behave as their authors expect.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use super::draft::SILENT_UDP_TIMEOUT;
 use super::failover_sets;
 use super::service::loopback;
 use crate::model::PoolIndex;
@@ -22,6 +24,7 @@ pub fn advice(document: &Document) -> Vec<String> {
     lines.extend(truncate_warnings(hash_scheduler_warnings(document)));
     lines.extend(truncate_warnings(connection_count_warnings(document)));
     lines.extend(truncate_warnings(unknown_check_target_warnings(document)));
+    lines.extend(truncate_warnings(silent_check_warnings(document)));
     lines.extend(truncate_warnings(consul_name_conflict_warnings(document)));
     lines.extend(truncate_warnings(unreachable_quorum_warnings(document)));
     lines.extend(truncate_warnings(loopback::warnings(document)));
@@ -165,7 +168,7 @@ pub fn lint(document: &Document) -> Vec<String> {
     let mut lines = advice(document);
     lines.extend((!unused.is_empty()).then(|| format!(
         "vips[].attach: no service uses {}; with `responder`, a standby that connects to the VIP reaches \
-         itself, so use `attach: address` for a daemon on the directors",
+         itself; for a daemon on the directors, write `attach: address`, or run `lvsctl vip set NAME attach=`",
         summarize_names(&unused)
     )));
     lines
@@ -230,6 +233,25 @@ fn unknown_check_target_warnings(document: &Document) -> impl Iterator<Item = St
         let unknown = targets.find(|target| !listed.contains(target))?;
         Some(format!(
             "pools[{index}].check: `only` names {unknown}, which is not a real server of the pool"
+        ))
+    })
+}
+
+/// Warns about a `udp` check that passes before ARP or NDP can report a dead machine.
+fn silent_check_warnings(document: &Document) -> impl Iterator<Item = String> {
+    const MIN_TIMEOUT: Duration = Duration::from_secs(4);
+
+    document.pools.iter().enumerate().filter_map(|(index, pool)| {
+        let check = pool.checks.iter().find(|it| it.passes_on_silence() && it.timeout < MIN_TIMEOUT)?;
+        let remedy = match pool.checks.len() {
+            1 => format!("`lvsctl pool set {} check.timeout=` sets", pool.name),
+            _ => "remove `timeout` to get".to_owned(),
+        };
+        Some(format!(
+            "pools[{index}].check: a `udp` check without `reply` does not notice a dead machine within {}; {remedy} \
+             the default of {}",
+            text::duration(check.timeout),
+            text::duration(SILENT_UDP_TIMEOUT)
         ))
     })
 }

@@ -11,7 +11,9 @@ use crate::document::routing_loop_message;
 use crate::health::Unhealthy;
 use crate::kernel_diff::RealServerConfig;
 use crate::model::address_families::{allows_mixed_families, can_serve_vip};
-use crate::model::{Forwarding, Listen, Member, OnFailure, Pool, RealServer, Scheduler, Service};
+use crate::model::{
+    Forwarding, Listen, Member, NewServers, OnFailure, Pool, RealServer, Scheduler, Service,
+};
 
 const NODE_REMOVED_REASON: &str =
     "its node was removed from the fleet; rejoin the node, or remove the real server from the pool";
@@ -59,6 +61,16 @@ impl Assessment<'_> {
         };
         up && obstacle.is_none()
     }
+
+    /// Lets the real server serve if it only waits for its first health check. Returns whether it did.
+    fn stop_waiting(&mut self) -> bool {
+        let was_waiting =
+            self.inputs.health_failure.take_if(|fault| **fault == Unhealthy::Unprobed).is_some();
+        if was_waiting {
+            (self.serving, self.is_intentional, self.reason) = (true, true, None);
+        }
+        was_waiting
+    }
 }
 
 /// A setup problem that stops a real server from handling traffic.
@@ -93,7 +105,7 @@ impl Remedy {
 /// - An unhealthy real server is left out, or gets weight 0 if the pool drains on failure.
 /// - `min_healthy` keeps enough unhealthy real servers to reach the minimum, in pool order. Real servers with weight 0
 ///   do not count, because they get no new connections.
-/// - A real server that has never been checked is up.
+/// - A real server that has never been checked is up, unless `new_servers` makes it wait.
 /// - A real server that has left its discovery source is omitted if the service does not drain it.
 /// - Overrides take precedence over the document's weight and the health check.
 pub(super) fn assess_real_servers<'a>(
@@ -105,7 +117,7 @@ pub(super) fn assess_real_servers<'a>(
     let mut failed: Vec<usize> = Vec::new();
     let mut forced_down: Vec<usize> = Vec::new();
     let mut healthy_count = 0;
-    let mut assessments = Vec::new();
+    let mut assessments: Vec<Assessment<'a>> = Vec::new();
     let state = lookup.state;
     let real_servers = state.real_servers(pool);
     let mixed = allows_mixed_families(state.document(), real_servers, vip);
@@ -201,6 +213,11 @@ pub(super) fn assess_real_servers<'a>(
         });
     }
 
+    if healthy_count == 0 && pool.new_servers == NewServers::Auto {
+        failed.retain(|index| !assessments[*index].stop_waiting());
+        let is_healthy = |it: &&Assessment<'_>| it.serving && it.real_server.weight > 0;
+        healthy_count = assessments.iter().filter(is_healthy).map(|_| 1).sum();
+    }
     let mut missing = pool.min_healthy.saturating_sub(healthy_count);
     for index in failed {
         let assessment = &mut assessments[index];

@@ -13,6 +13,7 @@ mod host;
 mod incremental_planning;
 mod ip_forwarding;
 mod listeners;
+mod new_servers;
 mod overrides;
 mod readiness;
 mod routed;

@@ -87,6 +87,12 @@ impl Check {
         self.only.is_empty() || self.only.contains(&real_server)
     }
 
+    /// Whether this is a `udp` check that expects no reply, and so passes unless an error arrives in time.
+    #[must_use]
+    pub fn passes_on_silence(&self) -> bool {
+        self.exchange.as_ref().is_some_and(|exchange| exchange.reply.is_none())
+    }
+
     /// Returns the configured `Host` header, which replaces the one built from `host` and the port.
     #[must_use]
     pub fn host_header(&self) -> Option<&Header> {

@@ -60,10 +60,12 @@ pub enum NewServers {
     Up,
     /// The real server gets traffic once its health checks have passed.
     Down,
+    /// Like `Down` while another real server of the pool is ready, and otherwise like `Up`.
+    Auto,
 }
 
 impl NewServers {
-    pub const ALL: [Self; 2] = [Self::Up, Self::Down];
+    pub const ALL: [Self; 3] = [Self::Up, Self::Down, Self::Auto];
 
     /// Returns the keyword used in the document.
     #[must_use]
@@ -71,6 +73,7 @@ impl NewServers {
         match self {
             Self::Up => "up",
             Self::Down => "down",
+            Self::Auto => "auto",
         }
     }
 }
@@ -155,6 +158,22 @@ pub enum PoolSource {
     Listed(Vec<RealServer>),
     /// Discovered by the leader.
     Discovery(Discovery),
+}
+
+impl PoolSource {
+    /// Whether the source tells which of its real servers are healthy.
+    #[must_use]
+    pub const fn reports_health(&self) -> bool {
+        let Self::Discovery(source) = self else { return false };
+        match source {
+            Discovery::Consul(_) | Discovery::Kubernetes(_) | Discovery::Nacos(_) => true,
+            Discovery::File(_)
+            | Discovery::Dns(_)
+            | Discovery::Http(_)
+            | Discovery::Etcd(_)
+            | Discovery::Push => false,
+        }
+    }
 }
 
 /// One real server of a pool.

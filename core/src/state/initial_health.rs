@@ -1,4 +1,4 @@
-//! Detects new real servers. With `new_servers: down`, they are down until they pass the leader's health checks.
+//! Detects new real servers. Depending on `new_servers`, they are down until they pass the leader's health checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -19,17 +19,26 @@ impl State {
     ) -> UnprobedServers {
         let mut new = BTreeMap::<SocketAddr, Vec<String>>::new();
         for (pool, servers) in next {
-            if pool.new_servers != NewServers::Down || pool.checks.is_empty() {
+            if pool.new_servers == NewServers::Up || pool.checks.is_empty() {
                 continue;
             }
             let current =
                 self.document().pool(&pool.name).map_or(&[][..], |it| self.real_servers(it));
             let current: BTreeSet<SocketAddr> =
                 current.iter().map(RealServer::socket_addr).collect();
-            for address in servers.iter().map(RealServer::socket_addr) {
-                if !current.contains(&address) {
-                    new.entry(address).or_default().push(pool.name.clone());
+            let (kept, mut added): (Vec<&RealServer>, Vec<&RealServer>) =
+                servers.iter().partition(|it| current.contains(&it.socket_addr()));
+            if pool.new_servers == NewServers::Auto {
+                let is_ready = |server: &&RealServer| {
+                    self.is_up(pool, server) && self.weight_after_overrides(server, None) > 0
+                };
+                if !kept.iter().any(is_ready) {
+                    continue;
                 }
+                added.retain(|it| pool.checks.iter().any(|check| check.is_for(it.socket_addr())));
+            }
+            for server in added {
+                new.entry(server.socket_addr()).or_default().push(pool.name.clone());
             }
         }
         for pool in &self.document().pools {

@@ -166,8 +166,7 @@ impl Control for MockAgent {
         let response = applied.map(|applied| v1::GetResponse {
             revision: 4,
             document: applied.document,
-            stale: false,
-            standing: vec![],
+            ..Default::default()
         });
         self.respond(request, response.unwrap_or_default()).await
     }

@@ -95,7 +95,7 @@ async fn service_subcommands_submit_the_edited_document() {
     assert_eq!(request.document.unwrap().services[0].scheduler(), v1::Scheduler::Rr);
 
     let (_directory, mail) = write_temp_file(
-        "pools: [{name: mail, real_servers: [{address: 192.168.3.4, port: 25}]}]\n\
+        "pools: [{name: mail, check: none, real_servers: [{address: 192.168.3.4, port: 25}]}]\n\
          services: [{name: mail, vip: web, port: 25, protocol: tcp, pool: mail}]\n",
     );
     let added = lvsctl(&["service", "set", "-f", &mail]).await;

@@ -176,7 +176,7 @@ async fn export_fails_if_it_omits_a_service_and_still_prints_the_rest() {
         "fleet: { name: blue }
 vips: [{ name: web, interface: eth0, addresses: [192.0.2.1], vrrp: { vrid: 7 }, trial: true }]
 pools:
-  - { name: listed, real_servers: [{ address: 192.0.2.3, port: 80 }] }
+  - { name: listed, check: none, real_servers: [{ address: 192.0.2.3, port: 80 }] }
   - { name: found, discovery: { consul: { service: shop } } }
 services:
   - { name: http, vip: web, port: 80, pool: listed }

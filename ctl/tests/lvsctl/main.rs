@@ -56,7 +56,7 @@ fleet: {name: blue}
 vips:
 - {name: web, addresses: [192.168.3.100], interface: eth0, vrrp: {vrid: 51}}
 pools:
-- {name: web, real_servers: [{address: 192.168.3.3, port: 80}]}
+- {name: web, check: none, real_servers: [{address: 192.168.3.3, port: 80}]}
 services:
 - {name: web, vip: web, port: 80, protocol: tcp, pool: web}
 ";

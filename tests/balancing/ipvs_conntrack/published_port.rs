@@ -55,7 +55,8 @@ fn rule_takes_a_marked_port_from_ipvs_only_if_its_target_is_not_local() {
     );
     let fleet = Fleet::start_on(lab, &Options { without_witness: true, ..Options::default() });
     let service = "services: [{ name: web, vip: web, fwmark: 1, ports: [80, 443], pool: web }]";
-    let pool = format!("{{ name: web, real_servers: [{{ address: {}, port: 0 }}] }}", RS_1.1);
+    let pool =
+        format!("{{ name: web, check: none, real_servers: [{{ address: {}, port: 0 }}] }}", RS_1.1);
     apply(&fleet, "", format!("pools: [{pool}]\n{service}"));
     let doctor = || fleet.ctl.run(&["--timeout", "60s", "doctor", "lvs-1"]).out;
     assert!(!doctor().contains("DNAT"));

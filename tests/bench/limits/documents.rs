@@ -19,7 +19,7 @@ fn server(number: usize) -> String {
 /// Returns a pool with the real servers of these numbers, as an item of `pools`.
 pub(crate) fn pool(name: &str, numbers: std::ops::Range<usize>) -> String {
     let servers: String = numbers.map(|number| format!("  - {}\n", server(number))).collect();
-    format!("- name: {name}\n  real_servers:\n{servers}")
+    format!("- name: {name}\n  check: none\n  real_servers:\n{servers}")
 }
 
 /// Applies a document, and reads it and the status back.
@@ -113,7 +113,7 @@ pub(crate) fn alias_values(meter: &mut Meter, count: usize) {
     // The start and the end of a list or a map count as values, and so do keys.
     let values_per_alias = 2 + 333 * 6;
     let servers = (0..333).map(server).collect::<Vec<_>>().join(", ");
-    let alias = |number| format!("- {{ name: p{number}, real_servers: *all }}\n");
+    let alias = |number| format!("- {{ name: p{number}, check: none, real_servers: *all }}\n");
     let aliases: String = (0..count / values_per_alias).map(alias).collect();
     let first = format!("- {{ name: first, real_servers: &all [{servers}] }}\n");
     lint(meter, &with_vip(format!("pools:\n{first}{aliases}")));

@@ -202,6 +202,7 @@ fn last_server_and_many_removals_need_consent() {
 pools:
 - name: web
   real_servers: [{{ address: 10.9.0.1, port: 80 }}, {{ address: 10.9.0.2, port: 80 }}]
+  check: none
   sorry: sorry
 - {{ name: sorry, real_servers: [{{ address: 10.9.0.3, port: 80 }}] }}
 {unused}"

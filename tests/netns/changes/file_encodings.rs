@@ -18,6 +18,7 @@ vips:
   vrrp: {vrid: 51}
 pools:
 - name: web
+  check: none
   real_servers:
   - {address: 192.0.2.3, port: 80, weight: 3}
 services:

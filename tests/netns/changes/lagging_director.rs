@@ -45,7 +45,7 @@ fn with_real_servers(count: u8) -> Document {
     let servers = (1..=count).map(|host| format!("{{ address: 10.0.0.{host}, port: 80 }}"));
     let servers = Vec::from_iter(servers).join(", ");
     let pools_and_services = format!(
-        "pools: [{{ name: web, real_servers: [{servers}] }}]\n\
+        "pools: [{{ name: web, check: none, real_servers: [{servers}] }}]\n\
          services: [{{ name: web, vip: web, port: 80, pool: web }}]"
     );
     Document { pools_and_services, ..Document::vip_only() }

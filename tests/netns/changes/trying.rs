@@ -95,7 +95,7 @@ fn moves_to_a_failing_director_or_off_the_subnet_are_refused_and_a_lost_standby_
 
     let _program = WebServer::start(cluster.lab.node(LVS_1.0), 443);
     let empty_service = "services: [{ name: tls, vip: web, port: 443, pool: none }]
-pools: [{ name: none, real_servers: [] }]
+pools: [{ name: none, check: none, real_servers: [] }]
 ";
     let with_service =
         Document { pools_and_services: empty_service.into(), ..cluster.document() }.to_yaml();

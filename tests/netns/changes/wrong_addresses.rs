@@ -46,7 +46,8 @@ fn vip_on_the_wrong_interface_is_reported_and_the_advice_repairs_it() {
 fn real_server_at_an_unregistered_address_of_a_member_is_reported() {
     let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let servers = "real_servers=[{ address: 192.168.4.3, port: 80 }]";
-    let _added = cluster.ctl(A).run(&["pool", "add", "web", servers]).expect_success();
+    let _added =
+        cluster.ctl(A).run(&["pool", "add", "web", "check=none", servers]).expect_success();
     let output = run(&cluster, "service add http vip=second port=80 pool=web");
     let warning = "pool web lists 192.168.4.3, an address that rs-1 has not registered";
     assert!(output.contains(warning), "{output}");

@@ -9,7 +9,7 @@ use lvsmesh_tests::process::binary_path;
 use lvsmesh_tests::timing;
 
 const DH_SERVICE: &str = "
-pools: [{ name: web, real_servers: [{ address: 192.168.3.7, port: 80 }, { address: 192.168.3.8, port: 80 }] }]
+pools: [{ name: web, check: none, real_servers: [{ address: 192.168.3.7, port: 80 }, { address: 192.168.3.8, port: 80 }] }]
 services: [{ name: web, vip: web, port: 80, scheduler: dh, pool: web }]";
 
 const CONSUL_SERVICE: &str = "

@@ -158,7 +158,7 @@ fn discovery_reports_tls_errors_and_trusts_a_new_system_ca_after_reload() {
     cluster.converge_on_first_director();
     for (n, error) in [(1, "basicConstraints=CA:FALSE"), (2, "not signed by a trusted CA")] {
         let add = format!(
-            "pool add p{n} discovery.http.url=https://{address}:844{n}/sd discovery.http.interval=1s"
+            "pool add p{n} check=none discovery.http.url=https://{address}:844{n}/sd discovery.http.interval=1s"
         );
         cluster.wait_for_output(LVS_1.0, &add, 0, "");
         cluster.wait_for_status(LVS_1.0, error, |status| format!("{status:?}").contains(error));

@@ -20,8 +20,9 @@ use registries::{
 
 /// Returns a document whose only pool is discovered from `source`, which is one line of YAML.
 fn document_with_discovery(source: &str) -> Document {
+    let check = if source.contains("check:") { "" } else { "\n    check: none" };
     let pools_and_services = format!(
-        "pools:\n  - name: web\n    discovery: {source}\nservices:\n  - {{ name: web, vip: web, port: 80, protocol: tcp, pool: web }}\n"
+        "pools:\n  - name: web\n    discovery: {source}{check}\nservices:\n  - {{ name: web, vip: web, port: 80, protocol: tcp, pool: web }}\n"
     );
     Document { pools_and_services, ..Document::vip_only() }
 }

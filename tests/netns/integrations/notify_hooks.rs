@@ -129,7 +129,7 @@ fn stopping_agent_reports_only_the_services_in_down_at_stop_as_down() {
     let extra_config = format!("pools = true\nreal_servers = true\ndown_at_stop = [{service:?}]\n");
     let calls_file = install_notify_hook(&mut fleet, LVS_2.0, &extra_config);
     let pools_and_services =
-        "pools: [{ name: web, real_servers: [{ address: 192.168.3.10, port: 81 }] }]\n\
+        "pools: [{ name: web, check: none, real_servers: [{ address: 192.168.3.10, port: 81 }] }]\n\
          services: [{ name: web, vip: web, port: 80, forwarding: nat, pool: web }, \
          { name: other, vip: web, port: 81, forwarding: nat, pool: web }]\n"
             .to_owned();

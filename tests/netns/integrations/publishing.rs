@@ -18,7 +18,7 @@ fn document_with_services(services: &[(&str, u16, u32)], registry: Option<&str>)
     let (mut pools, mut list) = ("pools:\n".to_owned(), "services:\n".to_owned());
     for (name, port, weight) in services {
         let server = format!("{{ address: 10.0.0.1, port: {port}, weight: {weight} }}");
-        pools += &format!("  - {{ name: {name}, real_servers: [{server}] }}\n");
+        pools += &format!("  - {{ name: {name}, check: none, real_servers: [{server}] }}\n");
         list += &format!("  - {{ name: {name}, vip: web, port: {port}, pool: {name} }}\n");
     }
     let publish = registry.map(|registry| format!(", publish: [{{ {registry}, ttl: 10s }}]"));

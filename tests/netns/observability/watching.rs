@@ -92,7 +92,7 @@ fn every_query_of_the_alerts_and_the_dashboard_finds_data() {
     });
 
     // Add a service last, because without IPVS it makes the holder release the VIP.
-    let rest = "pools: [{ name: web, real_servers: [], sorry: page }, { name: page, real_servers: [] }, { name: found, discovery: { file: { path: /nonexistent.json } } }]\nservices: [{ name: web, vip: web, port: 80, protocol: tcp, scheduler: wlc, forwarding: dr, pool: web }]\n";
+    let rest = "pools: [{ name: web, check: none, real_servers: [], sorry: page }, { name: page, real_servers: [] }, { name: found, discovery: { file: { path: /nonexistent.json } } }]\nservices: [{ name: web, vip: web, port: 80, protocol: tcp, scheduler: wlc, forwarding: dr, pool: web }]\n";
     fleet.apply(&Document { pools_and_services: rest.to_owned(), ..Document::vip_only() });
     assert!(!service_queries.is_empty());
     service_queries.into_iter().for_each(wait_for_data);

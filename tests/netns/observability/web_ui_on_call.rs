@@ -165,8 +165,8 @@ fn web_ui_shows_the_checks_and_downtime_of_real_servers_and_filters_them() {
         "pools:
 - {{name: web, real_servers: [{{address: {server}, port: 8080}}], check: {{kind: http, {timing}}}}}
 - {{name: db, real_servers: [{{address: {server}, port: 5432}}], check: {{kind: tcp, {timing}}}}}
-- {{name: ssh, real_servers: [{{address: {}, port: 22}}]}}
-- {{name: mail, real_servers: [{}]}}
+- {{name: ssh, check: none, real_servers: [{{address: {}, port: 22}}]}}
+- {{name: mail, check: none, real_servers: [{}]}}
 services:
 ",
         LVS_2.1,

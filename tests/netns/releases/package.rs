@@ -51,7 +51,7 @@ vips:
 
 const POOL_AND_SERVICE_YAML: &str = "
 pools:
-  - { name: web, real_servers: [{ address: 192.168.3.3, port: 80 }] }
+  - { name: web, check: none, real_servers: [{ address: 192.168.3.3, port: 80 }] }
 services:
   - { name: web, vip: web, port: 80, pool: web }";
 

@@ -10,6 +10,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
 use lvsmesh_agent::raft::storage::{LogStore as _, RedbStore};
+use lvsmesh_common::text::{self, Text};
 use lvsmesh_core::version::OLDEST;
 use lvsmesh_proto::backup;
 use lvsmesh_proto::convert::decode_snapshot;
@@ -175,15 +176,24 @@ fn insecure_ctl(lab: &Lab) -> Lvsctl {
     }
 }
 
+/// Reads the output of `lvsctl get` as a stored document, because releases print different keys at their defaults. The
+/// comments have the revision, the drains and the overrides.
+fn comments_and_document(printed: &str) -> (String, lvsmesh_core::model::Document) {
+    let comments = printed.split_inclusive('\n').filter(|line| line.starts_with('#')).collect();
+    let tree = text::yaml(&Text::decode(printed.into()).unwrap()).unwrap();
+    (comments, lvsmesh_core::document::decode(&tree).unwrap())
+}
+
 /// Waits until the fleet has raised its cluster version, and compares its state with the recording `name`.
 fn assert_prints_what_was_recorded(ctl: &Lvsctl, name: &str) {
     eventually("the cluster version is raised", Duration::from_secs(30), || {
         let status = ctl.run(&["upgrade", "status", "-o", "json"]);
         (status.code == 0 && parse(&status.out)["cluster_version"] == OLDEST).then_some(())
     });
-    // The comments in the output include the revision, the drains and the overrides.
+    let recorded = comments_and_document(&read_recorded(name, "document.yaml"));
     eventually("the agent has its state", Duration::from_secs(20), || {
-        (ctl.run(&["get", "-o", "yaml"]).out == read_recorded(name, "document.yaml")).then_some(())
+        let printed = ctl.run(&["get", "-o", "yaml"]);
+        (printed.code == 0 && comments_and_document(&printed.out) == recorded).then_some(())
     });
     // The releases up to 0.9.0 printed the path of a webhook.
     let history = read_recorded(name, "history.json")
@@ -205,8 +215,8 @@ fn assert_loads_without_loss(release: &str) {
     let ctl = insecure_ctl(&lab);
     assert_prints_what_was_recorded(&ctl, release);
 
-    // The release's document and snapshot are accepted, and equal the current state.
-    let document = read_recorded(release, "document.yaml");
+    // The printed document and the release's snapshot are accepted, and equal the current state.
+    let document = ctl.run(&["get"]).expect_success();
     let applied = parse(&ctl.apply(&document, &["-o", "json"]).expect_success());
     let snapshot = stored_directory(release).join("snapshot");
     let restored = run_json(&ctl, &["snapshot", "restore", &snapshot.to_string_lossy()]);

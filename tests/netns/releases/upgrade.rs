@@ -1,6 +1,7 @@
 //! Compatibility with fleets and clients of the previous release, which `tests/upgrade/build` builds.
 
 mod clients;
+mod defaults;
 mod rolling;
 
 use std::net::Ipv4Addr;

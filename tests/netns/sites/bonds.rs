@@ -92,7 +92,7 @@ fn ipvs_service_on_a_vlan_over_a_bond_survives_a_failover() {
     let document = format!(
         "fleet: {{ name: {FLEET} }}
 vips: [{{ name: web, addresses: [{vip}], interface: eth0.10, vrrp: {{ vrid: 51 }} }}]
-pools: [{{ name: echo, real_servers: [{{ address: 192.168.10.3, port: {PORT} }}] }}]
+pools: [{{ name: echo, check: none, real_servers: [{{ address: 192.168.10.3, port: {PORT} }}] }}]
 services: [{{ name: echo, vip: web, protocol: udp, port: {PORT}, pool: echo }}]"
     );
     let _applied =

@@ -31,7 +31,7 @@ fn two_networks() -> Lab {
 /// Returns a document whose real server is behind a gateway on the inner network.
 fn with_nat(extra_fleet_keys: &str) -> Document {
     let pools_and_services =
-        "pools: [{ name: web, real_servers: [{ address: 10.8.0.7, port: 80 }] }]
+        "pools: [{ name: web, check: none, real_servers: [{ address: 10.8.0.7, port: 80 }] }]
 services: [{ name: http, vip: web, port: 80, pool: web, forwarding: nat }]";
     let inside = "  - { name: inside, addresses: [10.9.0.1], interface: eth1, vrrp: { vrid: 52, virtual_mac: true } }\n";
     Document {

@@ -51,7 +51,7 @@ fn vip_only() -> Document {
 
 fn with_nat_service() -> Document {
     let pools_and_services =
-        "pools: [{ name: web, real_servers: [{ address: 'fd00:3::77', port: 80 }] }]
+        "pools: [{ name: web, check: none, real_servers: [{ address: 'fd00:3::77', port: 80 }] }]
 services: [{ name: http, vip: web, port: 80, pool: web, forwarding: nat }]"
             .to_owned();
     let extra_fleet_keys = ", ipvs: { ip_forward: all }".to_owned();

@@ -34,8 +34,9 @@ pub fn document(
     if entries.is_empty() {
         return head;
     }
+    let check = if pool.contains("check:") { "" } else { ", check: none" };
     format!(
-        "{head}pools:\n- {{ name: web, real_servers: [{entries}]{pool} }}\nservices:\n- {{ name: http, vip: web, addresses: [{VIP}], port: 80, pool: web }}\n"
+        "{head}pools:\n- {{ name: web, real_servers: [{entries}]{check}{pool} }}\nservices:\n- {{ name: http, vip: web, addresses: [{VIP}], port: 80, pool: web }}\n"
     )
 }
 

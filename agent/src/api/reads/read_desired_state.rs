@@ -106,7 +106,13 @@ fn get_document(state: &State, revision: u64) -> Result<v1::GetResponse, CallErr
     let notes =
         if requested == current { describe_drains_and_overrides(state) } else { Vec::new() };
     let document = Some((&*document).into());
-    Ok(v1::GetResponse { revision: requested, document, stale: false, standing: notes })
+    Ok(v1::GetResponse {
+        revision: requested,
+        document,
+        stale: false,
+        standing: notes,
+        cluster_version: state.cluster_version(),
+    })
 }
 
 /// Returns one line for each active drain and override.

@@ -38,7 +38,7 @@ pub struct Key {
     pub required: bool,
     /// The default as the manual shows it: a value in backticks, or a description. May be empty.
     pub default: &'static str,
-    /// The value that the key has if it is omitted, if that is a constant.
+    /// The value that the key has if it is omitted, if that is a constant. A file may get another.
     pub default_value: Option<fn() -> Value>,
     /// A key that may be written instead of this one.
     pub alternative: Option<&'static Self>,
@@ -79,6 +79,12 @@ impl Key {
         Self { default: literal.markdown, default_value: Some(literal.value), ..self }
     }
 
+    /// Describes the default in a file, where it differs from the value that a gRPC message or a stored revision gets.
+    /// `document/draft.rs` applies it.
+    pub(crate) const fn in_files(self, description: &'static str) -> Self {
+        Self { default: description, ..self }
+    }
+
     /// Describes, for the manual alone, what applies if the key is omitted. A bound field is then `None` or empty.
     pub(crate) const fn default(self, description: &'static str) -> Self {
         assert!(!matches!(description.as_bytes(), [b'`', ..]), "use `defaults_to` for a value");
@@ -112,7 +118,7 @@ pub enum Kind {
     Word(&'static dyn Enumeration),
     Map(&'static Object),
     List(&'static Self),
-    /// A list, or a single item without the list.
+    /// A list, a single item without the list, or the word `none`.
     OneOrList(&'static Self),
 }
 

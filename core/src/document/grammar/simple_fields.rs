@@ -45,7 +45,7 @@ pub(crate) struct Setting<T> {
     pub(crate) key: Key,
     /// The first feature level that supports the key, but at least [`OLDEST`].
     pub(crate) level: u32,
-    omits_default: bool,
+    writes_default: fn(&T) -> bool,
     is_appended: bool,
     should_write: fn(&T) -> bool,
     get: fn(&T) -> &dyn Field,
@@ -61,7 +61,7 @@ impl<T> Setting<T> {
         Self {
             key,
             level: OLDEST,
-            omits_default: false,
+            writes_default: |_| true,
             is_appended: false,
             should_write: |_| true,
             get,
@@ -81,7 +81,11 @@ impl<T> Setting<T> {
     }
 
     pub(crate) const fn omit_default(self) -> Self {
-        Self { omits_default: true, ..self }
+        self.write_default_if(|_| false)
+    }
+
+    pub(crate) const fn write_default_if(self, writes_default: fn(&T) -> bool) -> Self {
+        Self { writes_default, ..self }
     }
 
     pub(crate) const fn write_if(self, should_write: fn(&T) -> bool) -> Self {
@@ -152,7 +156,7 @@ impl<T> Settings<T> {
             let value = match self.bound.iter().find(|setting| setting.key.name == name) {
                 Some(setting)
                     if !(setting.should_write)(model)
-                        || (setting.omits_default && setting.is_default(model)) =>
+                        || (!(setting.writes_default)(model) && setting.is_default(model)) =>
                 {
                     None
                 }

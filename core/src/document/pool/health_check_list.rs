@@ -1,4 +1,4 @@
-//! A pool's `check` key: one health check, or a list of checks that must all pass.
+//! A pool's `check` key: one health check, a list of checks that must all pass, or `none`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,8 +14,13 @@ pub const CHECKS: RangeInclusive<usize> = 0..=16;
 /// Maximum number of health checks in a pool, including checks that apply to only some of its real servers.
 const MAX_CHECKS_PER_POOL: usize = 1024;
 
-pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vec<Check> {
-    match at.value {
+/// The value of `check` for a pool without health checks.
+pub const NO_CHECK: &str = "none";
+
+/// Returns `None` for [`NO_CHECK`].
+pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Option<Vec<Check>> {
+    Some(match at.value {
+        Value::Text(word) if word == NO_CHECK => return None,
         // Use the path `check` without an index for a single item, as validation does.
         Value::List(items) if let [value] = items.as_slice() => {
             vec![health_check::read(At { path: at.path, value }, faults)]
@@ -27,15 +32,15 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vec<Check> {
         | Value::Float(_)
         | Value::Text(_)
         | Value::Map(_) => vec![health_check::read(at, faults)],
-    }
+    })
 }
 
 /// Writes the `check` key. A single check is written without a list, as users write it.
-pub(super) fn write(checks: &[Check]) -> Option<Value> {
+pub(super) fn write(checks: &[Check]) -> Value {
     match checks {
-        [] => None,
-        [check] => Some(health_check::write(check)),
-        several => Some(write_list(several, health_check::write)),
+        [] => NO_CHECK.into(),
+        [check] => health_check::write(check),
+        several => write_list(several, health_check::write),
     }
 }
 

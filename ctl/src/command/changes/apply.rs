@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
+use super::get::fetch_revision_to_change;
 use super::submit_revision::{ChangeOptions, ChangeRequest};
 use crate::error::Failure;
 use crate::manifest;
 use crate::options::Options;
-use crate::output::Outcome;
+use crate::output::{Outcome, print_stderr};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -35,10 +36,21 @@ impl Apply {
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let Self { file, mut change_options, expected_revision } = self;
         change_options.validate()?;
-        let (document, origin) = manifest::read_with_origin(&file)?;
+        let (draft, origin) = manifest::read_with_origin(&file)?;
         change_options.file = Some(origin);
-        ChangeRequest { document, expected_revision, change_options }
-            .submit(&options.client()?, options)
-            .await
+        let client = options.client()?;
+        let mut base = fetch_revision_to_change(&client).await?;
+        let document = base.resolve(&draft);
+        let mut change = ChangeRequest { document, expected_revision, change_options };
+        if !base.stale_warning.is_empty() {
+            base = change.wait_for_leaders_revision(&client, base).await?;
+            change.document = base.resolve(&draft);
+        }
+        if change.change_options.dry_run {
+            for line in draft.kept_mode_warnings(&base.document) {
+                print_stderr(&format!("warning: {line}"));
+            }
+        }
+        change.submit_after_reading(Some(&base), &client, options).await
     }
 }

@@ -64,9 +64,9 @@ impl Diff {
         let client = options.client()?;
         let before = fetch_revision(&client, self.from.unwrap_or(0)).await?;
         let (to, after, warning) = match from_file {
-            Some((name, document)) => (name, document, ""),
+            Some((name, draft)) => (name, before.resolve(&draft), ""),
             None => {
-                let DesiredState { revision, document, stale_warning } =
+                let DesiredState { revision, document, stale_warning, .. } =
                     fetch_revision(&client, self.to.unwrap_or(0)).await?;
                 (format!("revision {revision}"), document, stale_warning)
             }

@@ -6,8 +6,7 @@ use std::process::Command;
 
 use lvsmesh_common::consent;
 use lvsmesh_common::tree::Tree;
-use lvsmesh_core::document;
-use lvsmesh_core::model::Document;
+use lvsmesh_core::document::{self, Draft};
 
 use super::get::{DesiredState, fetch_revision_to_change};
 use super::submit_revision::{ChangeOptions, ChangeRequest};
@@ -35,8 +34,8 @@ impl Edit {
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         self.change_options.validate()?;
         let client = options.client()?;
-        let DesiredState { revision, document, stale_warning } =
-            fetch_revision_to_change(&client).await?;
+        let current = fetch_revision_to_change(&client).await?;
+        let DesiredState { revision, ref document, stale_warning, .. } = current;
         if !stale_warning.is_empty() {
             return Err(Failure::no_quorum("no quorum: nothing can be changed")
                 .with_hint("`lvsctl status` shows which nodes are reachable"));
@@ -44,17 +43,17 @@ impl Edit {
         let text = format!(
             "# revision {revision}\n# The document of fleet {}. To cancel, exit without making changes.\n{}",
             document.fleet.name,
-            to_yaml(&Tree(&document::encode(&document)))?
+            to_yaml(&Tree(&document::encode(document)))?
         );
         // The file is readable only by its owner, because it may contain a VRRP password.
         let file = tempfile::Builder::new().prefix("lvsctl-").suffix(".yaml").tempfile();
         let path = file.map_err(io_failure("create a temporary file"))?.into_temp_path();
         fs::write(&path, &text).map_err(io_failure("write the temporary file"))?;
-        let Some(document) = edit_until_valid(&path, &text)? else {
+        let Some(draft) = edit_until_valid(&path, &text)? else {
             return Ok(Outcome::success(format!("no edits; still at revision {revision}\n")));
         };
         let change = ChangeRequest {
-            document,
+            document: current.resolve(&draft),
             expected_revision: Some(revision),
             change_options: self.change_options,
         };
@@ -66,14 +65,14 @@ impl Edit {
 }
 
 /// Reruns the editor until the file is a valid document or the user gives up. Returns `None` if the file is unchanged.
-fn edit_until_valid(path: &Path, original: &str) -> Result<Option<Document>, Failure> {
+fn edit_until_valid(path: &Path, original: &str) -> Result<Option<Draft>, Failure> {
     loop {
         open_editor(path)?;
         if fs::read(path).is_ok_and(|contents| contents == original.as_bytes()) {
             return Ok(None);
         }
         let failure = match manifest::read(path) {
-            Ok(document) => return Ok(Some(document)),
+            Ok(draft) => return Ok(Some(draft)),
             Err(failure) => failure,
         };
         if consent::ask(&format!("{}\nEdit it again?", failure.render())).is_err() {

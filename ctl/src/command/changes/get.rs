@@ -1,7 +1,7 @@
 //! `lvsctl get`.
 
 use lvsmesh_common::tree::Tree;
-use lvsmesh_core::document::{self, Value};
+use lvsmesh_core::document::{self, Draft, Value};
 use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 
@@ -127,6 +127,14 @@ pub(crate) struct DesiredState {
     pub(crate) document: Document,
     /// [`STALE_WARNING`] if the response may be stale, otherwise empty.
     pub(crate) stale_warning: &'static str,
+    pub(crate) cluster_version: u32,
+}
+
+impl DesiredState {
+    /// Returns the document that `draft` describes for this fleet.
+    pub(crate) fn resolve(&self, draft: &Draft) -> Document {
+        draft.for_fleet(&self.document, self.cluster_version)
+    }
 }
 
 pub(crate) async fn fetch_latest_revision(client: &Client) -> Result<DesiredState, Failure> {
@@ -148,13 +156,14 @@ async fn decode_response(
     client: &Client,
     response: v1::GetResponse,
 ) -> Result<DesiredState, Failure> {
-    let v1::GetResponse { revision, document, stale, .. } = response;
+    let v1::GetResponse { revision, document, stale, cluster_version, .. } = response;
     let document = if revision == 0 {
         empty_document(client).await?
     } else {
         decode_document(revision, document)?
     };
-    Ok(DesiredState { revision, document, stale_warning: if stale { STALE_WARNING } else { "" } })
+    let stale_warning = if stale { STALE_WARNING } else { "" };
+    Ok(DesiredState { revision, document, stale_warning, cluster_version })
 }
 
 /// Returns the document of a fleet that has no revision yet.
@@ -186,7 +195,7 @@ fn render_document(
     is_chosen_revision: bool,
     select: impl FnOnce(Value) -> Result<Value, Failure>,
 ) -> Result<Outcome, Failure> {
-    let v1::GetResponse { revision, document, stale, standing } = response;
+    let v1::GetResponse { revision, document, stale, standing, .. } = response;
     let document = decode_document(revision, document)?;
     let tree = select(document::encode(&document))?;
     let warning = if stale { STALE_WARNING } else { "" };

@@ -29,7 +29,7 @@ pub(crate) struct Lint {
 impl Lint {
     #[expect(clippy::unused_async, reason = "each command is run alike")]
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        let document = manifest::read(&self.file)?;
+        let document = manifest::read(&self.file)?.for_new_fleet();
         super::submit_revision::check_request_len(&lvsmesh_proto::v1::Document::from(&document))?;
         let faults = document::added_violations(&document, &Document::default());
         if !faults.is_empty() {

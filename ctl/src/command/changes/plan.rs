@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use lvsmesh_proto::v1;
 
-use super::get::call_history_fresh;
+use super::get::fetch_revision_to_change;
 use super::submit_revision::local_author;
 use crate::error::{Exit, Failure};
 use crate::manifest;
@@ -40,19 +40,19 @@ pub(crate) struct Plan {
 impl Plan {
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let Self { file, expected_revision, try_change } = self;
-        let document = manifest::read(&file)?;
-        let document = Some(v1::Document::from(&document));
-        let request = v1::PlanRequest { document, expected_revision, ..Default::default() };
-        let try_request = try_change.then(|| request.clone());
+        let draft = manifest::read(&file)?;
         let client = options.client()?;
         // This finds an agent that reaches the leader.
-        let history = call_history_fresh(&client, 1).await?;
+        let latest = fetch_revision_to_change(&client).await?;
+        let document = Some(v1::Document::from(&latest.resolve(&draft)));
+        let request = v1::PlanRequest { document, expected_revision, ..Default::default() };
+        let try_request = try_change.then(|| request.clone());
         let call_plan = async |request| {
             client.call(request, async |control, request| control.plan(request).await).await
         };
         let mut response = call_plan(request).await?;
-        let newest_revision = history.revisions.first().map_or(0, |it| it.revision);
-        response.stale |= history.stale || response.revision < newest_revision;
+        response.stale |= !latest.stale_warning.is_empty() || response.revision < latest.revision;
+        response.warnings.extend(draft.kept_mode_warnings(&latest.document));
         let mut warnings = Vec::new();
         if let Some(request) = try_request {
             let request = v1::PlanRequest {

@@ -120,7 +120,7 @@ async fn simulate_document(
     nodes: Vec<NodeSpec>,
     kill: Vec<String>,
 ) -> Result<v1::Simulation, Failure> {
-    let document = manifest::read(file)?;
+    let document = manifest::read(file)?.for_new_fleet();
     let nodes = if nodes.is_empty() { fetch_fleet_nodes(options).await? } else { nodes };
     let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
     let known: BTreeSet<&String> = names.iter().collect();

@@ -7,11 +7,11 @@ mod own_edit;
 mod removals;
 mod wait;
 
-use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use super::conflict_backoff::ConflictBackoff;
+use super::get::DesiredState;
 use crate::client::Client;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -41,6 +41,16 @@ impl ChangeRequest {
         client: &Client,
         options: &Options,
     ) -> Result<Outcome, Failure> {
+        self.submit_after_reading(None, client, options).await
+    }
+
+    /// Like [`Self::submit`], for a caller that may have fetched the latest revision.
+    pub(super) async fn submit_after_reading(
+        self,
+        mut base: Option<&DesiredState>,
+        client: &Client,
+        options: &Options,
+    ) -> Result<Outcome, Failure> {
         let ChangeOptions { refuse_outage, max_delete, drain, .. } = self.change_options;
         let is_unconditional = self.expected_revision.is_none()
             && !refuse_outage
@@ -48,7 +58,7 @@ impl ChangeRequest {
             && drain.is_none();
         let mut backoff = ConflictBackoff::new(options.connection.timeout);
         loop {
-            match self.clone().submit_as(None, None, client, options.format()).await {
+            match self.clone().submit_as(base.take(), None, client, options.format()).await {
                 Err(failure) if failure.exit_code == Exit::Conflict && is_unconditional => {
                     tokio::time::sleep(backoff.next_delay().ok_or(failure)?).await;
                 }
@@ -61,19 +71,19 @@ impl ChangeRequest {
     /// an `Err` only while nothing is committed, so that the caller may retry it.
     pub(crate) async fn submit_edit(
         self,
-        base: &Document,
+        base: &DesiredState,
         edit: Edit<'_>,
         client: &Client,
         format: Format,
     ) -> Result<Outcome, Failure> {
         let waits = self.change_options.wait.is_some() || self.change_options.drain.is_some();
-        let edit = waits.then(|| OwnEdit::new(base, &self.document, edit));
+        let edit = waits.then(|| OwnEdit::new(&base.document, &self.document, edit));
         self.submit_as(Some(base), edit.as_ref(), client, format).await
     }
 
     async fn submit_as(
         mut self,
-        base: Option<&Document>,
+        base: Option<&DesiredState>,
         edit: Option<&OwnEdit<'_>>,
         client: &Client,
         format: Format,

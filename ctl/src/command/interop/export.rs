@@ -49,7 +49,7 @@ impl Export {
             known.agent = toml::from_str(text.as_str()).map_err(invalid)?;
         }
         if let Some(file) = &self.source().file {
-            return render_export(&self, &manifest::read(file)?, &known);
+            return render_export(&self, &manifest::read(file)?.for_new_fleet(), &known);
         }
         let client = options.client()?;
         let DesiredState { document, stale_warning, .. } = fetch_latest_revision(&client).await?;

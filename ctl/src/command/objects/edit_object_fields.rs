@@ -4,11 +4,11 @@ use std::path::Path;
 
 use lvsmesh_common::text::{self, Text};
 use lvsmesh_core::document::secrets::redact_revision_message;
-use lvsmesh_core::document::{self, Value};
+use lvsmesh_core::document::{self, Draft, NO_CHECK, Value};
 use lvsmesh_core::model::{Document, tiers};
 
 use crate::command::changes::conflict_backoff::ConflictBackoff;
-use crate::command::changes::get::{DesiredState, fetch_revision_to_change, object_name};
+use crate::command::changes::get::{fetch_revision_to_change, object_name};
 use crate::command::changes::submit_revision::{ChangeOptions, ChangeRequest};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
@@ -98,8 +98,8 @@ impl Add {
     pub(crate) async fn run(self, kind: ObjectKind, options: &Options) -> Result<Outcome, Failure> {
         let Self { name, settings: Settings { settings, change_options } } = self;
         let description = format!("add {} {name}", kind.display_name);
-        submit_edit(options, change_options, &description, |document| {
-            add_object(document, kind, &name, &settings)
+        submit_edit(options, change_options, &description, |document, version| {
+            add_object(document, version, kind, &name, &settings)
         })
         .await
     }
@@ -117,7 +117,8 @@ impl Settings {
     pub(crate) async fn apply_to_fleet(self, options: &Options) -> Result<Outcome, Failure> {
         let arguments: Vec<&str> =
             self.settings.iter().map(|setting| setting.argument.as_str()).collect();
-        let change = |document: &Document| set_fleet_fields(document, &self.settings);
+        let change =
+            |document: &Document, version| set_fleet_fields(document, version, &self.settings);
         submit_edit(
             options,
             self.change_options,
@@ -138,8 +139,8 @@ pub(crate) async fn submit_settings(
 ) -> Result<Outcome, Failure> {
     let arguments: Vec<&str> = settings.iter().map(|setting| setting.argument.as_str()).collect();
     let description = format!("set {} of {} {name}", arguments.join(" "), kind.display_name);
-    submit_edit(options, change_options, &description, |document| {
-        set_object_fields(document, kind, name, settings)
+    submit_edit(options, change_options, &description, |document, version| {
+        set_object_fields(document, version, kind, name, settings)
     })
     .await
 }
@@ -148,8 +149,8 @@ impl Remove {
     pub(crate) async fn run(self, kind: ObjectKind, options: &Options) -> Result<Outcome, Failure> {
         let Self { name, change_options } = self;
         let description = format!("remove {} {name}", kind.display_name);
-        submit_edit(options, change_options, &description, |document| {
-            remove_object(document, kind, &name)
+        submit_edit(options, change_options, &description, |document, version| {
+            remove_object(document, version, kind, &name)
         })
         .await
     }
@@ -166,18 +167,19 @@ pub(crate) async fn merge_file(
         .map_err(|fault| Failure::new(Exit::Failed, fault.format_for_file(&name)))?;
     change_options.file = Some(manifest::FileOrigin::of(text.as_str()));
     let description = format!("services of {name}");
-    submit_edit(options, change_options, &description, |document| {
-        merge_objects(document, &tree, &name)
+    submit_edit(options, change_options, &description, |document, version| {
+        merge_objects(document, version, &tree, &name)
     })
     .await
 }
 
 /// Applies `change` to the current document and submits the result. Retries revision conflicts until `--timeout`.
+/// `change` also gets the cluster version, on which some defaults depend.
 pub(crate) async fn submit_edit(
     options: &Options,
     mut change_options: ChangeOptions,
     description: &str,
-    change: impl Fn(&Document) -> Result<Document, Failure>,
+    change: impl Fn(&Document, u32) -> Result<Document, Failure>,
 ) -> Result<Outcome, Failure> {
     change_options.validate()?;
     if change_options.message.is_empty() {
@@ -186,13 +188,14 @@ pub(crate) async fn submit_edit(
     let client = options.client()?;
     let mut backoff = ConflictBackoff::new(options.connection.timeout);
     loop {
-        let DesiredState { revision, document, .. } = fetch_revision_to_change(&client).await?;
+        let base = fetch_revision_to_change(&client).await?;
+        let change = |document: &Document| change(document, base.cluster_version);
         let request = ChangeRequest {
-            document: change(&document)?,
-            expected_revision: Some(revision),
+            document: change(&base.document)?,
+            expected_revision: Some(base.revision),
             change_options: change_options.clone(),
         };
-        match request.submit_edit(&document, &change, &client, options.format()).await {
+        match request.submit_edit(&base, &change, &client, options.format()).await {
             Err(failure) if failure.exit_code == Exit::Conflict => {
                 tokio::time::sleep(backoff.next_delay().ok_or(failure)?).await;
             }
@@ -203,11 +206,12 @@ pub(crate) async fn submit_edit(
 
 pub(crate) fn add_object(
     document: &Document,
+    cluster_version: u32,
     kind: ObjectKind,
     name: &str,
     settings: &[Setting],
 ) -> Result<Document, Failure> {
-    with_changed_list(document, kind, |objects| {
+    let changed = with_changed_list(document, cluster_version, kind, |objects| {
         if objects.iter().any(|object| is_named(object, name)) {
             let message = format!("{} `{name}` already exists", kind.display_name);
             return Err(Failure::new(Exit::Failed, message)
@@ -220,29 +224,51 @@ pub(crate) fn add_object(
         settings.iter().try_for_each(|setting| setting.apply_to(&mut object))?;
         objects.push(object);
         Ok(())
-    })
+    })?;
+    // A service that is added later cannot tell an omitted `check` from `none`.
+    let omits_check = kind == POOL && !settings.iter().any(|it| it.is_for("check"));
+    let added = changed.pools.iter().enumerate().next_back().filter(|_| omits_check);
+    match added.and_then(|(index, pool)| document::missing_check_fault(index, pool)) {
+        Some(fault) => {
+            Err(Failure::new(Exit::Failed, format!("{}: {}", fault.path, fault.message))
+                .with_hint("add a setting such as check.kind=tcp, or check=none"))
+        }
+        None => Ok(changed),
+    }
 }
 
-fn set_fleet_fields(document: &Document, settings: &[Setting]) -> Result<Document, Failure> {
+fn set_fleet_fields(
+    document: &Document,
+    cluster_version: u32,
+    settings: &[Setting],
+) -> Result<Document, Failure> {
     let mut tree = document::encode(document);
     let fleet = entry_mut(&mut tree, "fleet");
     // The delay is valid only with `failback: delayed`, and is present even if the operator has never set it.
     let ends_delay = |it: &Setting| it.is_for("failback") && it.value() != Some(&"delayed".into());
     if settings.iter().any(ends_delay) {
-        Setting { value: None, ..Setting::new("failback_delay", Value::Null) }.apply_to(fleet)?;
+        Setting::clearing("failback_delay").apply_to(fleet)?;
     }
     settings.iter().try_for_each(|setting| setting.apply_to(fleet))?;
-    document::decode(&tree).map_err(|faults| Failure::from_faults("the changed document", &faults))
+    decode_edited(&tree, cluster_version)
 }
 
 fn set_object_fields(
     document: &Document,
+    cluster_version: u32,
     kind: ObjectKind,
     name: &str,
     settings: &[Setting],
 ) -> Result<Document, Failure> {
-    with_changed_list(document, kind, |objects| {
+    let mut changed = with_changed_list(document, cluster_version, kind, |objects| {
         let index = find_object_index(objects, kind, name)?;
+        // This key is valid only with a check, and is present even if the operator has never set it.
+        let ends_checks = |it: &Setting| {
+            it.key_path == ["check"] && it.value().is_none_or(|value| *value == NO_CHECK.into())
+        };
+        if settings.iter().any(ends_checks) {
+            Setting::clearing("new_servers").apply_to(&mut objects[index])?;
+        }
         let is_routed = kind == VIP && document.routed().any(|vip| vip.name == name);
         for setting in settings {
             // A routed group stores `directors` as `routed.directors`.
@@ -257,11 +283,23 @@ fn set_object_fields(
             setting.apply_to(&mut objects[index])?;
         }
         Ok(())
-    })
+    })?;
+    // The group omits `keep_prefix: false` while it has no effect, which does not ask for the default.
+    if kind == VIP && !settings.iter().any(|it| it.is_for("keep_prefix")) {
+        for (new, old) in changed.vips.iter_mut().zip(&document.vips) {
+            new.keep_prefix = old.keep_prefix;
+        }
+    }
+    Ok(changed)
 }
 
-fn remove_object(document: &Document, kind: ObjectKind, name: &str) -> Result<Document, Failure> {
-    with_changed_list(document, kind, |objects| {
+fn remove_object(
+    document: &Document,
+    cluster_version: u32,
+    kind: ObjectKind,
+    name: &str,
+) -> Result<Document, Failure> {
+    with_changed_list(document, cluster_version, kind, |objects| {
         let index = find_object_index(objects, kind, name)?;
         objects.remove(index);
         Ok(())
@@ -269,7 +307,12 @@ fn remove_object(document: &Document, kind: ObjectKind, name: &str) -> Result<Do
 }
 
 /// Replaces objects of the same name with those in `file`, and appends the others.
-fn merge_objects(document: &Document, file: &Value, name: &str) -> Result<Document, Failure> {
+fn merge_objects(
+    document: &Document,
+    cluster_version: u32,
+    file: &Value,
+    name: &str,
+) -> Result<Document, Failure> {
     let file_error = |message: String| Failure::new(Exit::Failed, format!("{name}: {message}"));
     let Value::Map(lists) = file else {
         return Err(file_error(
@@ -298,7 +341,8 @@ fn merge_objects(document: &Document, file: &Value, name: &str) -> Result<Docume
             }
         }
     }
-    let merged = document::decode(&tree).map_err(|faults| Failure::from_faults(name, &faults))?;
+    let draft = Draft::read(&tree).map_err(|faults| Failure::from_faults(name, &faults))?;
+    let merged = draft.for_fleet(document, cluster_version);
     let services = merged.services.iter().filter(|it| in_file.contains(&("services", &it.name)));
     let mut used: Vec<(&str, &str)> = Vec::new();
     for service in services {
@@ -318,12 +362,21 @@ fn merge_objects(document: &Document, file: &Value, name: &str) -> Result<Docume
 /// Returns a copy of the document with `change` applied to the list of `kind`.
 fn with_changed_list(
     document: &Document,
+    cluster_version: u32,
     kind: ObjectKind,
     change: impl FnOnce(&mut Vec<Value>) -> Result<(), Failure>,
 ) -> Result<Document, Failure> {
     let mut tree = document::encode(document);
     change(list_mut(&mut tree, kind.list_key))?;
-    document::decode(&tree).map_err(|faults| Failure::from_faults("the changed document", &faults))
+    decode_edited(&tree, cluster_version)
+}
+
+/// Decodes an edited copy of the fleet's document. Only its new objects and its cleared keys omit a key whose default
+/// could change something, and they get what a new fleet of this cluster version would.
+fn decode_edited(tree: &Value, cluster_version: u32) -> Result<Document, Failure> {
+    let draft = Draft::read(tree)
+        .map_err(|faults| Failure::from_faults("the changed document", &faults))?;
+    Ok(draft.for_fleet(&Document::default(), cluster_version))
 }
 
 /// Returns the list at key `list`, and creates an empty list if there is none.
@@ -376,6 +429,10 @@ impl Setting {
         Self { argument: key.to_owned(), key_path: vec![key.to_owned()], value: Some(value) }
     }
 
+    fn clearing(key: &str) -> Self {
+        Self { value: None, ..Self::new(key, Value::Null) }
+    }
+
     pub(crate) const fn value(&self) -> Option<&Value> {
         self.value.as_ref()
     }
@@ -401,113 +458,4 @@ impl Setting {
 }
 
 #[cfg(test)]
-mod tests {
-    use lvsmesh_core::model::{Pool, RealServer, Service, Vip};
-
-    use super::*;
-
-    fn sample_document() -> Document {
-        let address = |last| [192, 0, 2, last].into();
-        let mut document = Document {
-            vips: vec![Vip::new("web", "eth0", 51, vec![address(100)])],
-            pools: vec![Pool::new("web", vec![RealServer::new(address(3), 80, 1)])],
-            services: vec![Service::new("web", "web", 80, "web")],
-            ..Document::default()
-        };
-        document.fleet.name = "blue".into();
-        document
-    }
-
-    fn parse_settings(arguments: &[&str]) -> Vec<Setting> {
-        arguments.iter().map(|arguments| parse_setting(arguments).unwrap()).collect()
-    }
-
-    #[test]
-    fn add_set_and_remove_edit_the_named_object_or_reject_invalid_input() {
-        let before = sample_document();
-        let keys = parse_settings(&["vip=web", "port=81", "protocol=tcp", "pool=other"]);
-        let missing = add_object(&before, SERVICE, "more", &keys).unwrap_err();
-        assert!(missing.details[0].contains("other"), "{:?}", missing.details);
-        let keys = parse_settings(&["vip=web", "protocol=tcp", "pool=web", "port=80"]);
-        assert!(add_object(&before, SERVICE, "web", &keys).is_err(), "it is there");
-
-        let set_keys = parse_settings(&["scheduler=rr", "persistence=50s"]);
-        let after = set_object_fields(&before, SERVICE, "web", &set_keys).unwrap();
-        let changes = document::changes(&before, &after);
-        assert_eq!(changes.len(), 1);
-        assert!(changes[0].contains("scheduler wlc -> rr"), "{changes:?}");
-        let reverted = set_object_fields(
-            &after,
-            SERVICE,
-            "web",
-            &parse_settings(&["scheduler=", "persistence="]),
-        );
-        assert_eq!(reverted.unwrap(), before);
-
-        assert!(remove_object(&before, SERVICE, "web").unwrap().services.is_empty());
-        assert!(remove_object(&before, VIP, "web").is_err(), "a service needs it");
-        let unknown = remove_object(&before, VIP, "wbe").unwrap_err();
-        assert_eq!(unknown.exit_code, Exit::NotFound);
-        let keys = parse_settings(&["addresses=[192.0.2.101]", "interface=eth1", "vrrp.vrid=52"]);
-        assert_eq!(add_object(&before, VIP, "mail", &keys).unwrap().vips[1].vrrp.vrid, 52);
-        for invalid in ["scheduler", "=rr", "a..b=1"] {
-            assert!(parse_setting(invalid).is_err(), "{invalid}");
-        }
-        assert!(
-            set_object_fields(&before, SERVICE, "web", &parse_settings(&["name=other"])).is_err()
-        );
-    }
-
-    #[test]
-    fn vip_set_changes_failover_set_and_directors() {
-        let mut before = sample_document();
-        before.fleet.no_quorum = lvsmesh_core::model::NoQuorum::Auto;
-        before.vips.push(Vip::new_routed("wide", vec![[198, 51, 100, 1].into()]));
-        before.vips[1].routed.directors = vec!["a".into()];
-        let set = |name: &str, arguments: &[&str]| {
-            let after = set_object_fields(&before, VIP, name, &parse_settings(arguments)).unwrap();
-            document::changes(&before, &after).concat()
-        };
-        assert_eq!(
-            set("web", &["failover_set=db", "directors=[a, b]"]),
-            "vips/web: failover_set default -> db; directors all -> [a, b]"
-        );
-        assert_eq!(set("wide", &["directors=[b]"]), "vips/wide: routed.directors [a] -> [b]");
-        assert_eq!(set("wide", &["directors="]), "vips/wide: routed.directors [a] -> all");
-    }
-
-    #[test]
-    fn fleet_set_turns_a_delayed_failback_off() {
-        let set = |document: &Document, arguments: &[&str]| {
-            set_fleet_fields(document, &parse_settings(arguments))
-        };
-        let delayed = set(&sample_document(), &["failback=delayed", "failback_delay=5m"]).unwrap();
-        assert_eq!(set(&delayed, &["failback=never"]).unwrap(), sample_document());
-        assert_eq!(set(&delayed, &["failback="]).unwrap(), sample_document());
-        assert_eq!(set(&delayed, &["failback=delayed"]).unwrap(), delayed);
-        assert!(set(&delayed, &["failback=never", "failback_delay=5m"]).is_err());
-    }
-
-    #[test]
-    fn merged_file_may_contain_only_services_and_the_objects_they_use() {
-        let before = sample_document();
-        let merge_yaml = |text: &str| {
-            let tree = text::yaml(&Text::decode(text.into()).unwrap()).unwrap();
-            merge_objects(&before, &tree, "mail.yaml")
-        };
-        let after = merge_yaml(
-            "pools: [{name: mail, real_servers: [{address: 192.0.2.4, port: 25}]}]\n\
-             services: [{name: mail, vip: web, port: 25, protocol: tcp, pool: mail}]\n",
-        )
-        .unwrap();
-        assert_eq!(
-            document::changes(&before, &after),
-            ["pools/mail: added", "services/mail: added"]
-        );
-        let unrelated_pool = "pools: [{name: web, real_servers: [{address: 192.0.2.4, port: 80}]}]";
-        let failure = merge_yaml(unrelated_pool).unwrap_err();
-        assert_eq!(failure.message, "mail.yaml: no service in this file uses pools/web");
-        let failure = merge_yaml("fleet: {name: blue}").unwrap_err();
-        assert!(failure.message.starts_with("mail.yaml: `fleet` is not allowed here"));
-    }
-}
+mod tests;

@@ -135,7 +135,7 @@ impl Realserver {
         match self {
             Self::Add(Add { which: target, pool, weight, change_options }) => {
                 let description = format!("add {target} to pool {pool}");
-                submit_edit(options, change_options, &description, |document| {
+                submit_edit(options, change_options, &description, |document, _| {
                     add_real_server(document, &target, &pool, weight)
                 })
                 .await
@@ -232,7 +232,7 @@ impl RealServerSelector {
             RealServerRef::Address(_) | RealServerRef::AddressAndPort(_) => vec![],
         };
         let edit = |document: &Document| self.edit_document(document, &addresses, change);
-        submit_edit(options, change_options, description, edit).await
+        submit_edit(options, change_options, description, |document, _| edit(document)).await
     }
 
     /// Returns a copy of `document` with the selected real servers changed or removed. `addresses` are the addresses of

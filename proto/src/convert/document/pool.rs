@@ -32,6 +32,7 @@ impl From<&Pool> for v1::Pool {
             new_servers: match pool.new_servers {
                 NewServers::Up => v1::NewServers::Unspecified,
                 NewServers::Down => v1::NewServers::Down,
+                NewServers::Auto => v1::NewServers::Auto,
             }
             .into(),
             slow_start_ms: pool.slow_start.map(to_millis).unwrap_or_default(),

@@ -32,11 +32,11 @@ fn assert_clients_work_alike(options: &Options) {
         let yaml = document(", ipvs: { notrack: true }", ", slow_start: 30s").to_yaml();
         let _applied =
             writer.apply(&yaml, &["--wait", "ready", "--refuse-outage"]).expect_success();
-        let saved = run_json(writer, &["get"]);
+        let saved = run_json(&current, &["get"]);
         run(&format!("snapshot save {snapshot}"));
         run("realserver add 192.168.3.9:80 --pool web --confirm-within 1h");
         run(&format!("rollback --pending {}", fleet.wait_until_converged()));
-        assert_eq!(run_json(other, &["get"]), saved);
+        assert_eq!(run_json(&current, &["get"]), saved);
         run(&format!("realserver set {} --weight 3", RS_1.0));
         run(&format!("drain {}", RS_1.0));
         run(&format!("override {} --weight 5", RS_1.0));
@@ -45,7 +45,10 @@ fn assert_clients_work_alike(options: &Options) {
         for line in ["get", "history", "diff 1", "pool list", "upgrade status", "auth can-i"] {
             let command = Vec::from_iter(line.split(' '));
             let [first, second] = [writer, other].map(|ctl| ctl.run(&command));
-            assert_eq!((first.code, first.out), (second.code, second.out), "{line}");
+            // Only this version spells out a missing check.
+            let [first, second] =
+                [first, second].map(|it| (it.code, it.out.replace("  check: none\n", "")));
+            assert_eq!(first, second, "{line}");
         }
         let status = writer.run(&["status"]);
         assert!(status.code == 0 || status.out.starts_with("DEGRADED"), "{status:?}");
@@ -55,7 +58,7 @@ fn assert_clients_work_alike(options: &Options) {
         run(&format!("undrain {}", RS_1.0));
         run(&format!("override {} --clear", RS_1.0));
         let _restored = other.run(&["snapshot", "restore", &snapshot, "--yes"]).expect_success();
-        assert_eq!(run_json(writer, &["get"]), saved);
+        assert_eq!(run_json(&current, &["get"]), saved);
     }
     previous.fail_over(&["--to", LVS_2.0]);
     current.fail_over(&[]);

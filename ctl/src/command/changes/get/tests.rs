@@ -21,12 +21,14 @@ services:
 fn parse_document(text: &str) -> Document {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), text).unwrap();
-    manifest::read(file.path()).unwrap_or_else(|failure| panic!("{}", failure.render()))
+    manifest::read(file.path())
+        .unwrap_or_else(|failure| panic!("{}", failure.render()))
+        .for_new_fleet()
 }
 
 fn sample_response(stale: bool) -> v1::GetResponse {
     let document = Some(v1::Document::from(&parse_document(DOCUMENT)));
-    v1::GetResponse { revision: 7, document, stale, standing: vec![] }
+    v1::GetResponse { revision: 7, document, stale, ..Default::default() }
 }
 
 #[test]

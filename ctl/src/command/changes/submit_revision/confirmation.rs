@@ -1,7 +1,6 @@
 //! The checks before a change is sent: `--max-delete`, `--refuse-outage`, and consent to whatever harm its plan shows.
 
 use lvsmesh_common::consent::can_ask;
-use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 
 use super::ChangeRequest;
@@ -25,11 +24,11 @@ struct Harm {
 
 impl ChangeRequest {
     /// Fails unless the change may be sent. Returns the revision for which that was decided, if it matters. `base` is
-    /// the document of the expected revision, if the caller has it.
+    /// the revision that the change replaces, if the caller has it.
     pub(super) async fn confirm(
         &self,
         client: &Client,
-        base: Option<&Document>,
+        base: Option<&DesiredState>,
     ) -> Result<Option<u64>, Failure> {
         let options = &self.change_options;
         let needs_consent = !options.dry_run && !options.yes && !options.is_rollback;
@@ -40,13 +39,14 @@ impl ChangeRequest {
                 false => self.plan(client, is_tried).await,
             }
         };
+        let count = |base: &DesiredState| {
+            (Some(base.revision), RemovalCounts::between(&base.document, &self.document))
+        };
         let removals = async {
             match base {
                 _ if !needs_consent && options.max_delete.is_none() => Ok(None),
-                Some(base) => Ok(Some((None, RemovalCounts::between(base, &self.document)))),
-                None => self.fetch_leaders_revision(client).await.map(|it| {
-                    Some((Some(it.revision), RemovalCounts::between(&it.document, &self.document)))
-                }),
+                Some(base) => Ok(Some(count(base))),
+                None => self.fetch_leaders_revision(client).await.map(|base| Some(count(&base))),
             }
         };
         let (plan, removals) = tokio::try_join!(plan, removals)?;
@@ -144,8 +144,7 @@ impl ChangeRequest {
         }
     }
 
-    /// Returns the revision that this change would replace. If no read is confirmed, a dry run asks the leader for the
-    /// number. That waits for an election as the change itself would, and fails in the same way without a quorum.
+    /// Returns the revision that this change would replace.
     pub(super) async fn fetch_leaders_revision(
         &self,
         client: &Client,
@@ -154,6 +153,16 @@ impl ChangeRequest {
         if latest.stale_warning.is_empty() {
             return Ok(latest);
         }
+        self.wait_for_leaders_revision(client, latest).await
+    }
+
+    /// Replaces an unconfirmed read. A dry run asks the leader for the revision's number. That waits for an election as
+    /// the change itself would, and fails in the same way without a quorum.
+    pub(crate) async fn wait_for_leaders_revision(
+        &self,
+        client: &Client,
+        latest: DesiredState,
+    ) -> Result<DesiredState, Failure> {
         let mut preview = self.clone();
         preview.change_options.dry_run = true;
         match preview.send(client).await?.0.revision {

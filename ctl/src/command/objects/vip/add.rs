@@ -78,8 +78,8 @@ impl Add {
         let description = format!("add VIP group {}", self.name);
         let vrid_hint =
             "add vrrp.vrid=N, with a number from 1 to 255 that is unused on that network";
-        submit_edit(options, self.change_options, &description, |it| {
-            add_object(it, VIP, &self.name, &settings).map_err(|failure| {
+        submit_edit(options, self.change_options, &description, |document, version| {
+            add_object(document, version, VIP, &self.name, &settings).map_err(|failure| {
                 match lacks_vrid && failure.hint.is_none() {
                     true => failure.with_hint(vrid_hint),
                     false => failure,

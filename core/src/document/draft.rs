@@ -1,0 +1,194 @@
+//! What an omitted key means in a file or an `lvsctl` command.
+//!
+//! In a stored revision and in a gRPC message, an omitted key keeps its meaning for ever. A better default is therefore
+//! applied here, before the document is sent, and [`encode`](super::encode) writes each key that has one. No default
+//! makes a document invalid, whichever fleet it is for.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::grammar::Findings;
+use super::{Fault, Value, collect_violations, parse_unvalidated};
+use crate::model::{Attach, Check, Document, NewServers, Pool, Vip};
+use crate::version::{Feature, LEVEL};
+
+/// The timeout of a `udp` check without `reply`. Such a check passes on silence, and a dead machine causes an error
+/// only when ARP or NDP gives up, just after 3 s.
+pub(super) const SILENT_UDP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A valid document as a person has written it. Some of its defaults depend on the fleet.
+#[derive(Clone, Debug)]
+pub struct Draft {
+    /// Has the defaults that are the same for every fleet.
+    document: Document,
+    /// The indexes of the groups that omit `attach`, and whose other keys allow both modes.
+    omit_attach: Vec<usize>,
+    omit_keep_prefix: Vec<usize>,
+    /// The indexes of the pools that have a check, and omit `new_servers`.
+    omit_new_servers: Vec<usize>,
+}
+
+impl Draft {
+    /// Reads a document, and checks every rule that does not depend on the fleet's state.
+    ///
+    /// # Errors
+    ///
+    /// Returns all faults, as [`decode`](super::decode) does. A pool that a service uses must also have `check`.
+    pub fn read(tree: &Value) -> Result<Self, Vec<Fault>> {
+        let (document, parse_faults) = parse_unvalidated(tree);
+        let mut draft = Self {
+            document,
+            omit_attach: Vec::new(),
+            omit_keep_prefix: Vec::new(),
+            omit_new_servers: Vec::new(),
+        };
+        draft.complete_fleet(tree);
+        draft.complete_groups(items(tree, "vips"));
+        draft.complete_pools(items(tree, "pools"));
+        let findings = Findings::after_parsing(parse_faults, usize::MAX);
+        let mut faults = collect_violations(&draft.document, findings).faults;
+        faults.extend(missing_checks(&draft.document, items(tree, "pools")));
+        if faults.is_empty() { Ok(draft) } else { Err(faults) }
+    }
+
+    /// Returns the document for a fleet that has the document `current`.
+    #[must_use]
+    pub fn for_fleet(&self, current: &Document, cluster_version: u32) -> Document {
+        let mut document = self.document.clone();
+        for (index, kept) in self.kept_modes(current) {
+            document.vips[index].attach = kept;
+        }
+        for &index in &self.omit_keep_prefix {
+            document.vips[index].keep_prefix = document.vips[index].can_keep_prefix();
+        }
+        if cluster_version >= Feature::CHECKED_NEW_SERVERS.level() {
+            for &index in &self.omit_new_servers {
+                document.pools[index].new_servers = NewServers::Auto;
+            }
+        }
+        document
+    }
+
+    /// Returns the document for a fleet that `lvs-agent init` has just created.
+    #[must_use]
+    pub fn for_new_fleet(&self) -> Document {
+        self.for_fleet(&Document::default(), LEVEL)
+    }
+
+    /// Returns a line for each group whose `attach` differs between [`Self::for_fleet`] and [`Self::for_new_fleet`].
+    #[must_use]
+    pub fn kept_mode_warnings(&self, current: &Document) -> Vec<String> {
+        let warning = |(index, kept): (usize, Attach)| {
+            let Vip { name, attach, .. } = &self.document.vips[index];
+            format!(
+                "vips[{index}].attach: `{name}` keeps `{}`, but a new fleet would get `{}` from this file; add the key",
+                kept.name(),
+                attach.name()
+            )
+        };
+        super::warnings::truncate_warnings(self.kept_modes(current).into_iter().map(warning))
+    }
+
+    fn kept_modes(&self, current: &Document) -> Vec<(usize, Attach)> {
+        let held = current.vips.iter().filter(|vip| !vip.is_routed());
+        let modes: BTreeMap<&str, Attach> = held.map(|vip| (&*vip.name, vip.attach)).collect();
+        let kept_mode = |&index: &usize| {
+            let vip = &self.document.vips[index];
+            Some((index, *modes.get(&*vip.name).filter(|mode| **mode != vip.attach)?))
+        };
+        self.omit_attach.iter().filter_map(kept_mode).collect()
+    }
+
+    fn complete_fleet(&mut self, tree: &Value) {
+        let fleet = &mut self.document.fleet;
+        let id = ["fleet", "ipvs", "sync", "id"].into_iter().try_fold(tree, entry);
+        if let Some(sync) = fleet.ipvs.sync.as_mut().filter(|_| id.is_none()) {
+            sync.id = sync_id(&fleet.name);
+        }
+    }
+
+    fn complete_groups(&mut self, written: &[Value]) {
+        let Document { vips, services, .. } = &mut self.document;
+        let used: BTreeSet<&String> =
+            services.iter().flat_map(|it| it.gateway.iter().chain([&it.vip])).collect();
+        for (index, (vip, written)) in vips.iter_mut().zip(written).enumerate() {
+            if entry(written, "keep_prefix").is_none() {
+                self.omit_keep_prefix.push(index);
+            }
+            if entry(written, "attach").is_some() {
+                continue;
+            }
+            vip.attach = if vip.vrrp.virtual_mac {
+                Attach::Responder
+            } else if vip.keep_prefix || !vip.labels.is_empty() {
+                Attach::Address
+            } else {
+                self.omit_attach.push(index);
+                if used.contains(&vip.name) { Attach::Responder } else { Attach::Address }
+            };
+        }
+    }
+
+    fn complete_pools(&mut self, written: &[Value]) {
+        for (index, (pool, written)) in self.document.pools.iter_mut().zip(written).enumerate() {
+            if !pool.checks.is_empty() && entry(written, "new_servers").is_none() {
+                self.omit_new_servers.push(index);
+            }
+            complete_checks(&mut pool.checks, items(written, "check"));
+        }
+    }
+}
+
+fn complete_checks(checks: &mut [Check], written: &[Value]) {
+    for (index, written) in written.iter().enumerate().take(checks.len()) {
+        if checks[index].passes_on_silence() && entry(written, "timeout").is_none() {
+            let check = Check { timeout: SILENT_UDP_TIMEOUT, ..checks[index].clone() };
+            // A pool must not list a check twice.
+            if !checks.contains(&check) {
+                checks[index] = check;
+            }
+        }
+    }
+}
+
+/// Returns an ID from 1 to 255, because a receiver with ID 0 accepts every sender. The result must never change.
+fn sync_id(fleet: &str) -> u8 {
+    let remainder = fleet.bytes().fold(0_u32, |sum, byte| (sum * 31 + u32::from(byte)) % 255);
+    u8::try_from(remainder + 1).unwrap_or(u8::MAX)
+}
+
+/// Returns a fault for each pool of a service that says nothing about the health of its real servers.
+fn missing_checks(document: &Document, written: &[Value]) -> Vec<Fault> {
+    let used: BTreeSet<&String> = document.services.iter().map(|it| &it.pool).collect();
+    let pools = document.pools.iter().zip(written).enumerate();
+    pools
+        .filter(|(_, (pool, written))| {
+            used.contains(&pool.name) && entry(written, "check").is_none()
+        })
+        .filter_map(|(index, (pool, _))| missing_check_fault(index, pool))
+        .collect()
+}
+
+/// Returns the fault of a pool that omits `check`, unless its source reports health.
+#[must_use]
+pub fn missing_check_fault(index: usize, pool: &Pool) -> Option<Fault> {
+    (!pool.source.reports_health()).then(|| Fault {
+        path: format!("pools[{index}].check"),
+        message: "is missing, so a dead real server would keep its clients".to_owned(),
+        hint: Some("add a line such as `check: { kind: tcp }`, or `check: none`".to_owned()),
+    })
+}
+
+fn entry<'a>(map: &'a Value, key: &str) -> Option<&'a Value> {
+    let Value::Map(entries) = map else { return None };
+    entries.iter().find(|(name, _)| name == key).map(|(_, value)| value)
+}
+
+/// Returns the items of the list at `key`. Any other value there counts as one item.
+fn items<'a>(map: &'a Value, key: &str) -> &'a [Value] {
+    match entry(map, key) {
+        Some(Value::List(items)) => items,
+        Some(single) => std::slice::from_ref(single),
+        None => &[],
+    }
+}
