@@ -60,6 +60,7 @@ fi
 %files
 /usr/bin/*
 /usr/lib/firewalld/services/*
+/usr/lib/modprobe.d/*
 /usr/lib/systemd/network/*
 /usr/lib/systemd/system/*
 /usr/share/lvsmesh

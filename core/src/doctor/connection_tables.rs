@@ -30,11 +30,19 @@ pub fn check_ipvs_table(entries: u64, buckets: u32) -> Option<Finding> {
     const MAX_CHAIN_LEN: u64 = 8;
     // The largest value that all supported kernels accept.
     const MAX_BITS: u32 = 20;
-    let bits = entries.next_power_of_two().ilog2().min(MAX_BITS);
+    // The value in deploy/modprobe. Advice to write less would override it.
+    const PACKAGED_BITS: u32 = 18;
+    let bits = entries.next_power_of_two().ilog2().clamp(PACKAGED_BITS, MAX_BITS);
     let fact = format!("the IPVS connection table has {entries} entries in only {buckets} buckets");
-    let advice = format!(
-        "write `options ip_vs conn_tab_bits={bits}` to /etc/modprobe.d/ip_vs.conf, and reboot"
-    );
+    let setting =
+        format!("write `options ip_vs conn_tab_bits={bits}` to /etc/modprobe.d/ip_vs.conf");
+    let advice = match bits {
+        PACKAGED_BITS => format!(
+            "reboot, so that the package's setting takes effect. Without the package, or if a file of your own sets \
+             less, first {setting}"
+        ),
+        _ => format!("{setting}, and reboot"),
+    };
     let is_too_small = entries > MAX_CHAIN_LEN * u64::from(buckets) && buckets < 1 << bits;
     is_too_small.then(|| Finding::note(Check::Module, fact, advice))
 }
@@ -59,7 +67,10 @@ mod tests {
 
     #[test]
     fn crowded_ipvs_table_is_noted_while_it_can_grow() {
-        assert!(check_ipvs_table(150_000, 4096).unwrap().remedy.contains("conn_tab_bits=18"));
+        let packaged = check_ipvs_table(40_000, 4096).unwrap().remedy;
+        assert!(packaged.starts_with("reboot") && packaged.contains("conn_tab_bits=18"));
+        let larger = check_ipvs_table(3_000_000, 1 << 18).unwrap().remedy;
+        assert!(larger.starts_with("write `options ip_vs conn_tab_bits=20`"));
         assert_eq!(check_ipvs_table(20_000, 4096), None);
         assert_eq!(check_ipvs_table(20_000_000, 1 << 20), None);
     }

@@ -74,6 +74,8 @@ fn package_install_keeps_a_manual_agent_running_and_reinstall_hands_over_the_vip
     );
     for name in [LVS_2.0, RS_1.0] {
         site.machine(name).run_ok(INSTALL_COMMAND);
+        site.machine(name)
+            .run_ok("grep -x 'options ip_vs conn_tab_bits=18' /usr/lib/modprobe.d/00-lvsmesh.conf");
         // Use long leases, so that a busy machine causes no failover.
         site.machine(name).run_ok(
             "sed -i 's/^#profile = .*/[beat]\\nprofile = \"wan\"/' /etc/lvsmesh/agent.toml",
