@@ -1,4 +1,4 @@
-//! One HTTP request and response on an existing connection, for health checks. The body is read only up to a limit.
+//! One HTTP request and response on an existing connection, for health checks, and reading a body up to a limit.
 
 mod early_response;
 
@@ -73,21 +73,19 @@ impl From<usize> for BodyLimit {
     }
 }
 
-/// Sends an HTTP/1 request on `connection` and reads the response body up to `limit`. Tolerates malformed headers, and
-/// treats the end of the connection as the end of the body.
+/// Sends an HTTP/1 request on `connection`, and passes the response to `read`. Tolerates malformed headers.
 ///
 /// # Errors
 ///
 /// If the peer does not support HTTP/1 or closes the connection too early.
-pub(crate) async fn exchange<B>(
+pub(crate) async fn exchange<B, F: Future>(
     connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<B>,
-    limit: impl Into<BodyLimit>,
-) -> Result<HttpResponse, hyper::Error>
+    read: impl FnOnce(Response<Incoming>) -> F,
+) -> Result<F::Output, hyper::Error>
 where
     B: Body<Data = Bytes, Error = Infallible> + Send + 'static,
 {
-    let limit = limit.into();
     let (mut sender, connection) = http1::Builder::new()
         .title_case_headers(true)
         .max_headers(256)
@@ -96,7 +94,7 @@ where
         .ignore_invalid_headers_in_responses(true)
         .handshake(TokioIo::new(RequestFirst::new(connection)))
         .await?;
-    read_response(sender.send_request(request), connection, limit).await
+    read_response(sender.send_request(request), connection, read).await
 }
 
 /// Like [`exchange`], but over HTTP/2. The request must have an absolute URL.
@@ -104,26 +102,26 @@ where
 /// # Errors
 ///
 /// If the peer does not support HTTP/2 or closes the connection too early.
-pub(crate) async fn exchange_http2<B>(
+pub(crate) async fn exchange_http2<B, F: Future>(
     connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<B>,
-    limit: BodyLimit,
-) -> Result<HttpResponse, hyper::Error>
+    read: impl FnOnce(Response<Incoming>) -> F,
+) -> Result<F::Output, hyper::Error>
 where
     B: Body<Data = Bytes, Error = Infallible> + Send + Unpin + 'static,
 {
     let tasks = Tasks::default();
     let (mut sender, connection) =
         http2::handshake(tasks.executor(), TokioIo::new(connection)).await?;
-    read_response(sender.send_request(request), connection, limit).await
+    read_response(sender.send_request(request), connection, read).await
 }
 
-/// Drives the connection until the response is read up to `limit`.
-async fn read_response(
+/// Drives the connection until `read` has finished with the response.
+async fn read_response<F: Future>(
     response: impl Future<Output = Result<Response<Incoming>, hyper::Error>>,
     connection: impl Future<Output = Result<(), hyper::Error>>,
-    limit: BodyLimit,
-) -> Result<HttpResponse, hyper::Error> {
+    read: impl FnOnce(Response<Incoming>) -> F,
+) -> Result<F::Output, hyper::Error> {
     // A closed connection surfaces through the response, so this future never completes.
     let drive_connection = async {
         let _ended = connection.await;
@@ -131,14 +129,10 @@ async fn read_response(
     };
     let receive = async {
         let response = response.await?;
-        let (status, headers) = (response.status(), response.headers().clone());
-        let mut body = Vec::new();
-        let is_complete = limit.bytes > 0
-            && read_body_into(&mut body, response.into_body(), limit).await.unwrap_or(true);
-        Ok(HttpResponse { status, headers, body, whole: is_complete })
+        Ok(read(response).await)
     };
     tokio::select! {
-        response = receive => response,
+        result = receive => result,
         never = drive_connection => match never {},
     }
 }
@@ -153,7 +147,8 @@ pub(crate) async fn read_body<B: Body<Data = Bytes> + Unpin>(
     Ok((bytes, is_complete))
 }
 
-async fn read_body_into<B: Body<Data = Bytes> + Unpin>(
+/// Like [`read_body`], but leaves what has arrived in `bytes` after an error.
+pub(crate) async fn read_body_into<B: Body<Data = Bytes> + Unpin>(
     bytes: &mut Vec<u8>,
     mut body: B,
     limit: BodyLimit,

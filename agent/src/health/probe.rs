@@ -4,6 +4,7 @@ mod dns;
 pub(super) mod file;
 mod grpc;
 pub(super) mod http_get;
+mod http_page;
 mod interim_responses;
 mod ping;
 mod smtp;
@@ -11,7 +12,7 @@ mod udp;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use lvsmesh_core::health::probes::Query;
@@ -116,7 +117,8 @@ impl ProbeKind {
         }
     }
 
-    async fn run(&self, target: &Target) -> ProbeResult {
+    /// Runs the probe, which may put the result that applies if its time runs out into `at_timeout`.
+    async fn run(&self, target: &Target, at_timeout: &OnceLock<ProbeResult>) -> ProbeResult {
         match self {
             Self::Connect(encryption) => {
                 match connect_with_optional_tls(target, encryption.as_ref()).await {
@@ -124,7 +126,9 @@ impl ProbeKind {
                     Err(result) => result,
                 }
             }
-            Self::Http(probe, encryption) => probe.run(target, encryption.as_ref()).await,
+            Self::Http(probe, encryption) => {
+                probe.run(target, encryption.as_ref(), at_timeout).await
+            }
             Self::Command { allowed, name, dynamic } => {
                 allowed.probe(name, target.address, *dynamic).await
             }
@@ -174,14 +178,21 @@ impl Probe {
     }
 
     pub(super) async fn run(&self) -> ProbeResult {
+        self.run_with_drops(DropCount::read()).await
+    }
+
+    async fn run_with_drops(&self, drops: DropCount) -> ProbeResult {
+        let at_timeout = OnceLock::new();
         // Boxed because the future is large, and each enclosing future would reserve its size twice.
-        self.with_timeout(DropCount::read(), Box::pin(self.kind.run(&self.target))).await
+        let probing = Box::pin(self.kind.run(&self.target, &at_timeout));
+        self.with_timeout(drops, &at_timeout, probing).await
     }
 
     /// Awaits `probing` with the probe's timeout.
     async fn with_timeout(
         &self,
         drops: DropCount,
+        at_timeout: &OnceLock<ProbeResult>,
         probing: impl Future<Output = ProbeResult>,
     ) -> ProbeResult {
         let Self { ref kind, ref target, timeout: probe_timeout } = *self;
@@ -193,11 +204,13 @@ impl Probe {
             Err(_) if matches!(kind, ProbeKind::Udp(udp_probe) if udp_probe.is_reply_optional()) => {
                 ProbeResult::Healthy
             }
+            Err(_) if at_timeout.get() == Some(&ProbeResult::Healthy) => ProbeResult::Healthy,
             Err(_) if !matches!(kind, ProbeKind::File(_)) && drops.has_risen() => {
                 ProbeResult::NotRun(
                     "timed out while the local connection tracking table was full".to_owned(),
                 )
             }
+            Err(_) if let Some(result) = at_timeout.get() => result.clone(),
             Err(_) => ProbeResult::Failed(format!(
                 "{}: no response within {probe_timeout:?}",
                 kind.describe(target.address)
@@ -224,14 +237,14 @@ pub(super) async fn run_probe(probe: Probe) -> ProbeResult {
 /// Like [`run_probe`], for a real server that probes itself. Its full connection tracking table drops its clients too,
 /// and therefore excuses no timeout.
 pub(super) async fn run_own_probe(probe: Probe) -> ProbeResult {
-    let probing = Box::pin(probe.kind.run(&probe.target));
-    discard_late_failure(probe.timeout, probe.with_timeout(DropCount::ignored(), probing)).await
+    discard_late_failure(probe.timeout, probe.run_with_drops(DropCount::ignored())).await
 }
 
 /// Completes a probe whose TCP connect is already in progress.
 pub(super) async fn finish_tcp_probe(probe: Probe, tcp_connect: TcpConnect) -> ProbeResult {
-    discard_late_failure(probe.timeout, probe.with_timeout(tcp_connect.drops, tcp_connect.finish()))
-        .await
+    let at_timeout = OnceLock::new();
+    let probing = probe.with_timeout(tcp_connect.drops, &at_timeout, tcp_connect.finish());
+    discard_late_failure(probe.timeout, probing).await
 }
 
 /// Discards a failure that took more than twice the timeout: this machine was overloaded, so the real server may be

@@ -1,25 +1,26 @@
 //! HTTP health check: sends a request and validates the response.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use data_encoding::HEXLOWER;
-use http::Request;
 use http::header::{ACCEPT, CONNECTION, HOST, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
+use http::{Request, Response};
 use http_body_util::Empty;
-use hyper::body::Bytes;
+use hyper::body::{Body as _, Bytes, Incoming};
 use lvsmesh_core::model::{self, Header, HttpCheck, Method, Statuses};
 use md5::{Digest as _, Md5};
 use regex_lite::Regex;
 
+use super::http_page;
 use super::interim_responses::InterimResponses;
-use crate::external_clients::http_exchange::{HttpResponse, exchange, exchange_http2};
+use crate::external_clients::http_exchange::{exchange, exchange_http2, read_body_into};
 use crate::external_clients::tls::Encryption;
 use crate::health::command::AllowedPrograms;
 use crate::health::connect::{ProbeResult, Target, authority, connect_with_optional_tls};
 
-/// Maximum number of body bytes that are read. The rest is ignored.
+/// Maximum number of body bytes that are compared with `body` and `digest`. The rest is ignored.
 const MAX_BODY_LEN: usize = 1 << 20;
 
 /// The request and expected response of an HTTP health check.
@@ -57,10 +58,12 @@ impl HttpProbe {
         format!("{scheme}://{target}{}", self.page.path.split('?').next().unwrap_or_default())
     }
 
+    /// Runs the probe. Once the head has arrived, `at_timeout` may get the result that applies if the time runs out.
     pub(super) async fn run(
         &self,
         target: &Target,
         encryption: Option<&Encryption>,
+        at_timeout: &OnceLock<ProbeResult>,
     ) -> ProbeResult {
         let headers = match self.custom_headers().await {
             Ok(headers) => headers,
@@ -79,23 +82,20 @@ impl HttpProbe {
             }
             Err(error) => return ProbeResult::Failed(format!("{url}: {error}")),
         };
-        let needs_body = self.body_regex.is_some() || self.page.digest.is_some();
-        let max_body_len = if needs_body { MAX_BODY_LEN } else { 0 };
+        let read = |response| self.check_response(response, &url, at_timeout);
         let interim = InterimResponses::default();
         let response = if self.page.http2 {
-            exchange_http2(interim.limit_http2(connection), request, max_body_len.into()).await
+            exchange_http2(interim.limit_http2(connection), request, read).await
         } else {
             let connection = interim.limit_http1(connection, &mut request);
-            exchange(connection, request, max_body_len).await
+            exchange(connection, request, read).await
         };
         if let Some(fault) = interim.fault() {
             return ProbeResult::Failed(format!("{url}: {fault}"));
         }
         match response {
-            Ok(response) => match self.check_response(&response) {
-                None => ProbeResult::Healthy,
-                Some(fault) => ProbeResult::Failed(format!("{url} {fault}")),
-            },
+            Ok(None) => ProbeResult::Healthy,
+            Ok(Some(fault)) => ProbeResult::Failed(format!("{url} {fault}")),
             Err(error) if self.page.http2 => {
                 ProbeResult::Failed(format!("{url}: no HTTP/2 response: {error}"))
             }
@@ -147,13 +147,39 @@ impl HttpProbe {
     }
 
     /// Returns why the response fails the check, or `None` if it passes.
-    fn check_response(&self, response: &HttpResponse) -> Option<String> {
-        let HttpResponse { status, body, whole, .. } = response;
+    async fn check_response(
+        &self,
+        response: Response<Incoming>,
+        url: &str,
+        at_timeout: &OnceLock<ProbeResult>,
+    ) -> Option<String> {
+        let (status, body) = (response.status(), response.into_body());
         let contains_status =
             |range: &Statuses| (range.first..=range.last).contains(&status.as_u16());
         if !self.page.status.iter().any(contains_status) {
-            return Some(status_fault(*status));
+            return Some(status_fault(status));
         }
+        if self.body_regex.is_some() || self.page.digest.is_some() {
+            let mut bytes = Vec::new();
+            // A truncated body is compared as it is.
+            let read = read_body_into(&mut bytes, body, MAX_BODY_LEN.into()).await;
+            return self.check_contents(&bytes, read.unwrap_or(true));
+        }
+        if self.page.method == Method::Head {
+            return None;
+        }
+        at_timeout.get_or_init(|| match body.size_hint().exact() {
+            Some(length) => {
+                ProbeResult::Failed(format!("{url} did not send its {length} bytes in time"))
+            }
+            // A stream of events may be quiet for longer than any timeout.
+            None => ProbeResult::Healthy,
+        });
+        http_page::discard(body, self.page.http2).await.err()
+    }
+
+    /// Returns how `body` differs from what the check expects, if it does.
+    fn check_contents(&self, body: &[u8], whole: bool) -> Option<String> {
         if let Some(body_regex) = &self.body_regex
             && !body_regex.is_match(&String::from_utf8_lossy(body))
         {

@@ -151,7 +151,7 @@ mod tests {
             let (mut connection, _) = listener.accept().await?;
             let [interim, answer]: [&[u8]; 2] = match http2 {
                 true => [HTTP2_INTERIM, HTTP2_FINAL],
-                false => [b"HTTP/1.1 100 Continue\r\n\r\n", b"HTTP/1.1 200 OK\r\n\r\n"],
+                false => [b"HTTP/1.1 100 Continue\r\n\r\n", b"HTTP/1.1 204 No Content\r\n\r\n"],
             };
             if http2 {
                 connection.write_all(HTTP2_SETTINGS).await?;
