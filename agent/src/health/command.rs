@@ -122,7 +122,7 @@ impl AllowedPrograms {
     }
 
     /// Runs the program or script `name` for a real server. With `dynamic`, an exit status of 2 or more gives the
-    /// weight `status - 2`.
+    /// weight `status - 2`, except 126 and 127.
     pub(super) async fn probe(&self, name: &str, target: SocketAddr, dynamic: bool) -> ProbeResult {
         let reloaded = self.reloaded_allowlist.borrow().clone();
         let current = reloaded.as_deref().unwrap_or(self);
@@ -165,6 +165,10 @@ pub(super) fn exit_to_result(
 ) -> ProbeResult {
     match exit {
         Ok(Ended { code: Some(0), .. }) => ProbeResult::Healthy,
+        // A shell exits with these if it cannot run a command.
+        Ok(Ended { code: Some(126 | 127), report, .. }) if dynamic => {
+            ProbeResult::NotRun(format!("`{name}` could not run a command: {report}"))
+        }
         Ok(Ended { code: Some(code @ 2..), .. }) if dynamic => {
             ProbeResult::Weighted(code.unsigned_abs() - 2)
         }
@@ -216,6 +220,21 @@ mod tests {
         ];
         for (script, expected) in cases {
             assert_eq!(probe_script(script, Duration::from_secs(20)).await, expected, "{script}");
+        }
+    }
+
+    #[tokio::test]
+    async fn shell_that_cannot_run_a_command_gives_no_weight() {
+        let argv = ["/bin/sh", "-c", "exit $0"].map(ToOwned::to_owned).to_vec();
+        let commands = BTreeMap::from([("load".to_owned(), argv)]);
+        let allowed =
+            AllowedPrograms::new(&Checks { commands, ..Checks::default() }, Path::new("/none"));
+        let run = async |code: u8, dynamic| allowed.run("load", &[code.to_string()], dynamic).await;
+        assert_eq!(run(125, true).await, ProbeResult::Weighted(123));
+        assert_eq!(run(128, true).await, ProbeResult::Weighted(126));
+        for code in [126, 127] {
+            assert!(matches!(run(code, true).await, ProbeResult::NotRun(_)), "{code}");
+            assert!(matches!(run(code, false).await, ProbeResult::Failed(_)), "{code}");
         }
     }
 

@@ -79,7 +79,10 @@ pub(super) const DNS: &[Keyword] =
 pub(super) const MISC: &[Keyword] = &[
     imported("misc_path", SCRIPT_NOTE),
     imported("misc_timeout", "`pools[].check.timeout`"),
-    imported("misc_dynamic", "`pools[].check.dynamic`"),
+    imported(
+        "misc_dynamic",
+        "`pools[].check.dynamic`. The exit statuses 126 and 127 are no weights",
+    ),
     imported("user", "`checks.script.NAME.user`"),
 ];
 
