@@ -47,9 +47,7 @@ impl Group {
         let is_from_member = packet.marked
             && (self.is_learned_source(packet.source)
                 || settings.peers.is_in_use(SenderId::of_source(packet.source)));
-        // The sender's answers from the same virtual MAC could not be told from the holder's own.
-        let can_confirm = self.vip.virtual_mac().is_none();
-        fails_authentication && can_confirm && !is_from_member && self.has_fleet_certainly_served()
+        fails_authentication && !is_from_member && self.has_fleet_certainly_served()
     }
 
     /// Probes for the sender of `advert`, and counts the advert if a recent probe was answered.
@@ -85,8 +83,12 @@ impl Group {
         }
     }
 
-    /// Returns the address to probe: preferably one that the advert lists. `None` if the group cannot be probed.
+    /// Returns the address to probe: preferably one that the advert lists. `None` if no probe can find its sender.
     fn address_to_confirm(&self, advert: &Advert) -> Option<IpAddr> {
+        // The sender's answers from the same virtual MAC could not be told from the holder's own.
+        if self.vip.virtual_mac().is_some() {
+            return None;
+        }
         let probed = self.vip.probed();
         probed.iter().find(|it| advert.addresses.contains(it)).or(probed.first()).copied()
     }

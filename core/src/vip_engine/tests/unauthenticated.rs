@@ -144,12 +144,24 @@ fn member_with_the_old_password_keeps_the_standby_waiting() {
 }
 
 #[test]
-fn advert_counts_at_once_for_a_group_with_a_virtual_mac() {
+fn group_with_a_virtual_mac_ignores_the_advert_once_it_is_served() {
     let mut vip = Vip { attach: Attach::Responder, ..with_password("secret") };
     vip.vrrp.virtual_mac = true;
-    let mut holder = holder(Policy::Strict, vip);
-    holder.receive_advert(FOREIGN_ADDRESS, advert_with("other", 250));
+    let mut holder = holder(Policy::Strict, vip.clone());
+    for _ in 0..3 {
+        holder.receive_advert(FOREIGN_ADDRESS, advert_with("other", 250));
+        assert_eq!(count_probes(&mut holder), 0);
+        holder.run(1000);
+        assert_eq!(holder.state(), GroupState::HoldingWithLease);
+    }
+    holder.receive_advert(FOREIGN_ADDRESS, advert_with("secret", 250));
     assert_eq!(holder.state(), GroupState::Yielding);
+
+    let mut newcomer = Director::standby(Policy::Strict, vip);
+    newcomer.receive_advert(FOREIGN_ADDRESS, advert_with("other", 100));
+    newcomer.elect();
+    newcomer.run(1000);
+    assert_eq!(newcomer.state(), GroupState::Yielding);
 }
 
 #[test]
