@@ -171,6 +171,8 @@ pub struct Amend {
     /// The revision that the delta applies to. The change is rejected as stale unless this revision is current.
     pub base: u64,
     pub amendment: DocumentDelta,
+    /// The targets whose drains and overrides end with the change: see [`crate::state::State::places_cleared_by`].
+    pub cleared: Vec<Place>,
     /// Who made the change; see [`Apply::author`].
     pub author: String,
     /// The author's reason for the change; may be empty.

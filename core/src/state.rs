@@ -354,18 +354,24 @@ impl State {
     /// Applies a delta to the current document and stores the result with [`Self::replace_document`].
     fn apply_document_delta(&mut self, amend: Amend) -> Result<Outcome, Rejection> {
         self.raise_cluster_version(IMPLIED_VERSION);
-        let Amend { base, amendment, author, message, unix_ms } = amend;
+        let Amend { base, amendment, cleared, author, message, unix_ms } = amend;
         let document = (base == self.revision())
             .then(|| amendment.apply_to(self.declared_document()))
             .flatten();
         let document = document.ok_or_else(|| self.stale_rejection(base))?;
-        self.replace_document(Apply {
+        let outcome = self.replace_document(Apply {
             document,
             expected_revision: Some(base),
             author,
             message,
             unix_ms,
-        })
+        })?;
+        if !cleared.is_empty() {
+            self.update_drains_and_overrides(&cleared, |drains_and_overrides, events| {
+                drains_and_overrides.remove_exactly(&cleared, events);
+            });
+        }
+        Ok(outcome)
     }
 
     fn raise_cluster_version(&mut self, level: u32) {

@@ -33,9 +33,15 @@ impl Feature {
         Self::new(11, "read-only access for operator certificates that name no role");
     pub const CHECKED_NEW_SERVERS: Self =
         Self::new(11, "new real servers that wait for their first health check by default");
+    pub const FRESH_SERVERS: Self =
+        Self::new(11, "added real servers that inherit no old drain or override");
 
-    pub const ALL: [Self; 3] =
-        [Self::NARROW_FORWARDING, Self::VIEWER_BY_DEFAULT, Self::CHECKED_NEW_SERVERS];
+    pub const ALL: [Self; 4] = [
+        Self::NARROW_FORWARDING,
+        Self::VIEWER_BY_DEFAULT,
+        Self::CHECKED_NEW_SERVERS,
+        Self::FRESH_SERVERS,
+    ];
 
     /// # Panics
     ///

@@ -130,7 +130,14 @@ impl Clients {
             });
         }
         let amendment = DocumentDelta::between(state.document(), &document);
-        let amend = Amend { base: state.revision(), amendment, author, message, unix_ms: 0 };
+        let amend = Amend {
+            base: state.revision(),
+            amendment,
+            cleared: Vec::new(),
+            author,
+            message,
+            unix_ms: 0,
+        };
         Command::ApplyPending(UnconfirmedChange {
             amend,
             within_ms: self.rng.in_range(100..800),

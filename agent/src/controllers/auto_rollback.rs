@@ -150,6 +150,7 @@ mod tests {
             let amend = Amend {
                 base: fleet.state.revision(),
                 amendment: DocumentDelta::between(fleet.state.document(), &next),
+                cleared: Vec::new(),
                 author: "operator/ann".into(),
                 message: String::new(),
                 unix_ms: 0,

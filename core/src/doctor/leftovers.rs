@@ -21,7 +21,7 @@ pub fn check_leftovers(state: &State) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (unix_ms, place, kind, command) in leftovers.iter().take(MAX_LISTED) {
         let fact = format!(
-            "the {kind} of {place} from {} matches no real server, and would apply to a new one at that address",
+            "the {kind} of {place} from {} matches no real server, but may apply to one that returns to that address",
             text::time(*unix_ms)
         );
         let advice = format!("end it with `lvsctl {command} {}`", shell_arguments(place));

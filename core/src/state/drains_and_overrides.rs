@@ -7,7 +7,9 @@ use super::State;
 use super::event_log::Events;
 use super::override_map::{Drains, Overrides};
 use crate::command::{Drain, Place, Verdict};
-use crate::model::RealServer;
+use crate::model::{Document, PoolSource, RealServer};
+use crate::stored_text::is_rollback;
+use crate::version::Feature;
 
 /// All active drains and overrides.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,6 +68,15 @@ impl DrainsAndOverrides {
         self.overrides.set(places, None);
     }
 
+    /// Removes the drains and overrides whose target is one of `places`, but not those with a narrower target.
+    pub(super) fn remove_exactly(&mut self, places: &[Place], events: &mut Events) {
+        events.emit_drain_events(&self.drains.0, places, None);
+        for place in places {
+            self.drains.0.remove(place);
+            self.overrides.0.remove(place);
+        }
+    }
+
     /// Returns a real server's weight after drains and overrides. If `service` is `None`, per-service drains are
     /// ignored.
     pub(super) fn weight(&self, real_server: &RealServer, service: Option<&str>) -> u32 {
@@ -104,6 +115,31 @@ impl DrainsAndOverrides {
 }
 
 impl State {
+    /// Returns the targets of the old drains and overrides that a change to `document` ends: those of the addresses
+    /// that it adds and that no pool lists so far. They were meant for an earlier server.
+    ///
+    /// A rollback, which its `message` identifies, brings that server back and ends none. A server whose removal awaits
+    /// confirmation still counts as listed.
+    #[must_use]
+    pub fn places_cleared_by(&self, document: &Document, message: &str) -> Vec<Place> {
+        if !self.allows(Feature::FRESH_SERVERS) || is_rollback(message) {
+            return Vec::new();
+        }
+        let mut places = self.unmatched_places();
+        if places.is_empty() {
+            return Vec::new();
+        }
+        let pools = self.declared_document().pools.iter();
+        let current = pools.flat_map(|pool| self.real_servers(pool)).map(|it| it.address);
+        let unconfirmed =
+            self.pending_change().into_iter().flat_map(|it| static_addresses(&it.before));
+        let known: BTreeSet<IpAddr> = current.chain(unconfirmed).collect();
+        let added: BTreeSet<IpAddr> =
+            static_addresses(document).filter(|it| !known.contains(it)).collect();
+        places.retain(|place| added.contains(&place.address));
+        places.into_iter().cloned().collect()
+    }
+
     /// Returns the targets of the drains and overrides that match no real server. A node's name stands for all its
     /// addresses, so those match as long as one of them does.
     pub(crate) fn unmatched_places(&self) -> BTreeSet<&Place> {
@@ -141,4 +177,13 @@ impl State {
         let pools = std::iter::successors(first, |name| document.pool(name)?.sorry_pool());
         pools.take(document.pools.len()).any(|name| name == pool)
     }
+}
+
+/// Returns the addresses of the real servers that `document` itself lists.
+fn static_addresses(document: &Document) -> impl Iterator<Item = IpAddr> {
+    let servers = document.pools.iter().flat_map(|pool| match &pool.source {
+        PoolSource::Listed(listed) => listed.as_slice(),
+        PoolSource::Discovery(_) => &[],
+    });
+    servers.map(|server| server.address)
 }

@@ -1,4 +1,5 @@
 mod change_confirmation;
+mod cleared_drains;
 mod entry_scope;
 mod events;
 mod replacement;
@@ -183,6 +184,7 @@ fn delta_command(base: u64, before: &Document, document: &Document) -> Command {
     Command::Amend(Amend {
         base,
         amendment: DocumentDelta::between(before, document),
+        cleared: Vec::new(),
         author: "operator/ann".into(),
         message: "why".into(),
         unix_ms: 1_700_000_000_000,

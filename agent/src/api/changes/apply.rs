@@ -178,11 +178,17 @@ pub(crate) async fn apply_on_leader(
         if within_ms.is_some() {
             refuse_rollback_into_trial(document, &state)?;
         }
-        // The check for dropped keys and the rules about trials hold only for this revision.
-        let depends_on_revision =
-            client_level < LEVEL || within_ms.is_some() || document.trial_groups().next().is_some();
+        let cleared = state.places_cleared_by(document, &request.message);
+        // The check for dropped keys, the rules about trials and the cleared drains hold only for this revision.
+        let depends_on_revision = client_level < LEVEL
+            || within_ms.is_some()
+            || document.trial_groups().next().is_some()
+            || !cleared.is_empty();
         let pinned = request.expected_revision.is_none() && depends_on_revision;
-        let warnings = document_warnings(&changes.fleet, document).await;
+        let mut warnings = document_warnings(&changes.fleet, document).await;
+        warnings.extend(cleared.iter().map(|place| {
+            format!("{place} is added as a new real server, which ends its old drain or override")
+        }));
         let apply = Apply {
             document: Document::clone(document),
             expected_revision: pinned.then(|| state.revision()).or(request.expected_revision),
@@ -298,6 +304,7 @@ async fn propose_document(
     let amend = Amend {
         base,
         amendment: DocumentDelta::between(state.declared_document(), &apply.document),
+        cleared: state.places_cleared_by(&apply.document, &apply.message),
         author: apply.author.clone(),
         message: apply.message.clone(),
         unix_ms: apply.unix_ms,

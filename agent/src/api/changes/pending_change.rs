@@ -45,6 +45,7 @@ pub(crate) async fn propose_tentative_change(
         let amend = Amend {
             base,
             amendment: DocumentDelta::between(document, &apply.document),
+            cleared: state.places_cleared_by(&apply.document, &apply.message),
             author: apply.author.clone(),
             message: apply.message.clone(),
             unix_ms: apply.unix_ms,

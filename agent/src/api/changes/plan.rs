@@ -233,6 +233,7 @@ impl Change<'_> {
         let author = context.author.as_str();
         let revision = state.revision();
         let amendment = DocumentDelta::between(state.declared_document(), &document);
+        let cleared = state.places_cleared_by(&document, "");
         let input_len = document_jobs::change_len(state, &document);
         let needed = |state: &State, document: &Document| {
             NeededDetails::of_change(state.document(), document)
@@ -272,6 +273,7 @@ impl Change<'_> {
         let amend = Amend {
             base: revision,
             amendment,
+            cleared,
             author: author.to_owned(),
             message: String::new(),
             unix_ms: 0,

@@ -58,6 +58,7 @@ impl TestFleet {
         let amend = Amend {
             base: self.state.revision(),
             amendment,
+            cleared: Vec::new(),
             author: author.clone(),
             message,
             unix_ms: 0,

@@ -6,6 +6,7 @@ fn tentative_command(state: &State, next: &Document, within_ms: u64) -> Command 
         amend: Amend {
             base: state.revision(),
             amendment: DocumentDelta::between(state.document(), next),
+            cleared: Vec::new(),
             author: "operator/ann".into(),
             message: "why".into(),
             unix_ms: 5,

@@ -3,6 +3,7 @@
 use lvsmesh_core::command::Amend;
 use lvsmesh_core::model::{DocumentDelta, PoolDelta, Run};
 
+use super::drain;
 use super::error::DecodeError;
 use crate::convert::document;
 use crate::internal::v1 as internal;
@@ -71,6 +72,7 @@ impl From<&Amend> for internal::Amend {
         Self {
             base: amend.base,
             amendment: Some((&amend.amendment).into()),
+            cleared: amend.cleared.iter().map(drain::format_target).collect(),
             author: amend.author.clone(),
             message: amend.message.clone(),
             unix_ms: amend.unix_ms,
@@ -83,6 +85,7 @@ pub(super) fn decode_amend(wire: internal::Amend) -> Result<Amend, DecodeError> 
     Ok(Amend {
         base: wire.base,
         amendment: decode_delta(wire.amendment.ok_or(missing)?)?,
+        cleared: wire.cleared.iter().map(|it| drain::parse_target(it)).collect::<Result<_, _>>()?,
         author: wire.author,
         message: wire.message,
         unix_ms: wire.unix_ms,

@@ -86,7 +86,14 @@ fn history_of_200_weight_changes_is_stored_as_small_deltas() {
         let amendment = DocumentDelta::between(state.document(), &large_document(1 + change));
         let (author, message) = ("operator/ann".into(), "a little more".into());
         let base = state.revision();
-        let amend = Command::Amend(Amend { base, amendment, author, message, unix_ms: 0 });
+        let amend = Command::Amend(Amend {
+            base,
+            amendment,
+            cleared: Vec::new(),
+            author,
+            message,
+            unix_ms: 0,
+        });
         let entry = encode_entry(&amend, "", 1, 1);
         assert!(entry.len() < 200, "{} bytes for a weight", entry.len());
         let outcome = state.apply(1 + u64::from(change), amend);
@@ -152,7 +159,7 @@ fn weight_change_deltas_take_less_space_than_one_full_document() {
         listed[3].weight = 7;
         let amendment = DocumentDelta::between(&document, &next);
         let (base, author, message) = (state.revision(), author.clone(), message.clone());
-        let amend = Amend { base, amendment, author, message, unix_ms: 0 };
+        let amend = Amend { base, amendment, cleared: Vec::new(), author, message, unix_ms: 0 };
         deltas_len += apply(&mut state, Command::Amend(amend));
         document = next;
     }
