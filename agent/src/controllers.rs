@@ -6,10 +6,12 @@
 //! | the holder of each failover set | [`failback`], [`director_ranking`], [`failover_trace`] |
 //! | directors | [`uplinks`], [`hash_scheduler_sync`] |
 //! | every node | [`election_priority`], [`real_server_readiness`], [`failover_readiness`], [`local_journal_commit`] |
+//! | every node, from cluster version 11 | [`address_report`] |
 //!
 //! [`vip_handover`] performs a planned failover: for an operator, for [`failback`] and [`director_ranking`], and when
 //! the holder's agent stops.
 
+pub(crate) mod address_report;
 pub(crate) mod auto_rollback;
 pub(crate) mod cluster_event_recorder;
 pub(crate) mod director_ranking;

@@ -149,6 +149,12 @@ pub enum Command {
     Merge(Merge),
     /// Record which real servers are suspect. A change without a fault clears the suspicion.
     Suspect(Vec<HealthChange>),
+    /// Record the addresses that a node's machine has besides its registered ones.
+    Addresses {
+        node: NodeId,
+        /// Replaces the node's previous report.
+        addresses: BTreeSet<IpAddr>,
+    },
 }
 
 /// A complete desired state and its author.

@@ -1,5 +1,6 @@
 //! The fleet's members: who votes, who a peer is, and how voters reach each other.
 
+pub mod address_report;
 pub mod api_addresses;
 pub mod fleet_id;
 pub mod membership;

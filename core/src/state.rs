@@ -29,6 +29,7 @@ mod queries;
 mod readiness_reports;
 mod removed_nodes;
 mod replay_rules;
+mod reported_addresses;
 mod route_reports;
 mod slow_start;
 mod snapshot;
@@ -99,6 +100,8 @@ pub struct State {
     /// Recently removed members, oldest first.
     former_members: VecDeque<Member>,
     next_node_id: u64,
+    /// The further addresses that current members have reported. No set is empty.
+    reported_addresses: Arc<BTreeMap<NodeId, BTreeSet<IpAddr>>>,
     /// Latest readiness report of each current member.
     readiness: ReadinessReports,
     /// Health check failures by pool and real server. Only for current real servers of pools with a health check.
@@ -154,6 +157,7 @@ impl Default for State {
             members: Arc::default(),
             former_members: VecDeque::new(),
             next_node_id: 1,
+            reported_addresses: Arc::default(),
             readiness: ReadinessReports::default(),
             health_faults: BTreeMap::new(),
             suspects: BTreeMap::new(),
@@ -449,8 +453,9 @@ impl State {
                 .get(&pool.name)
                 .map_or(&[][..], |discovered| &discovered.real_servers),
         });
-        self.removed_addresses
-            .prune(pools.map(|real_server| real_server.address), self.members.values());
+        let registered = self.members.values().flat_map(|member| &member.addresses);
+        let of_members = registered.chain(self.reported_addresses.values().flatten());
+        self.removed_addresses.prune(pools.map(|real_server| real_server.address), of_members);
     }
 
     /// Drops health results, suspects, slow starts and dynamic weights that no longer apply to any real server.

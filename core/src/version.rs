@@ -35,12 +35,15 @@ impl Feature {
         Self::new(11, "new real servers that wait for their first health check by default");
     pub const FRESH_SERVERS: Self =
         Self::new(11, "added real servers that inherit no old drain or override");
+    pub const REPORTED_ADDRESSES: Self =
+        Self::new(11, "real servers that set themselves up for any address of their machine");
 
-    pub const ALL: [Self; 4] = [
+    pub const ALL: [Self; 5] = [
         Self::NARROW_FORWARDING,
         Self::VIEWER_BY_DEFAULT,
         Self::CHECKED_NEW_SERVERS,
         Self::FRESH_SERVERS,
+        Self::REPORTED_ADDRESSES,
     ];
 
     /// # Panics

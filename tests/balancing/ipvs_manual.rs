@@ -104,7 +104,7 @@ fn follow_first_guide(site: &Site) {
 }
 
 fn follow_services_guide(site: &Site) {
-    let [rejoin, apply, weight, drain] = &fenced_blocks(SERVICES_GUIDE, Some("sh"))[..] else {
+    let [apply, weight, drain] = &fenced_blocks(SERVICES_GUIDE, Some("sh"))[..] else {
         panic!("the page has commands that nobody runs")
     };
     for node in site.lab.nodes() {
@@ -115,7 +115,6 @@ fn follow_services_guide(site: &Site) {
     for name in REAL_SERVERS {
         site.machine(name).run_ok(START_NAME_SERVER);
     }
-    site.run_commands(rejoin);
     save_document(site, SERVICES_GUIDE);
     site.run_commands(apply);
     assert_eq!(http_responders(site).len(), 1, "a persistent client stays on its server");

@@ -16,10 +16,10 @@ use crate::api::{ChangeHandles, Handles, PoolSync, Traces};
 use crate::controllers::failover_readiness;
 use crate::controllers::trial_observer::TrialObserverTask;
 use crate::controllers::{
-    auto_rollback, cluster_event_recorder, director_ranking, divergence, election_priority,
-    failback, failover_trace, hash_scheduler_sync, local_journal_commit, mandatory_tracking,
-    membership, override_expiry, peer_paths, real_server_readiness, release_trace,
-    routing_rollback, set_authority, sole_voter_consent, uplinks, vip_handover,
+    address_report, auto_rollback, cluster_event_recorder, director_ranking, divergence,
+    election_priority, failback, failover_trace, hash_scheduler_sync, local_journal_commit,
+    mandatory_tracking, membership, override_expiry, peer_paths, real_server_readiness,
+    release_trace, routing_rollback, set_authority, sole_voter_consent, uplinks, vip_handover,
 };
 use crate::crash_guard::Guard;
 use crate::data_path::DataPath;
@@ -572,6 +572,7 @@ impl<'a> Wiring<'a> {
             report: node_report.clone(),
         };
         spawn.spawn_task("readiness report", real_server_readiness::run(reporter, stop()));
+        spawn.spawn_task("address report", address_report::run(self.fleet(), stop()));
         let monitor = cluster_event_recorder::EventMonitor {
             fleet: self.fleet(),
             notification_failures: self.local_node.notification_failures.clone(),

@@ -111,6 +111,7 @@ async fn send_readiness_report(fleet: &FleetHandle, readiness: &Readiness) -> bo
     let result = async {
         let request = ReportRequest {
             readiness: Some(readiness.into()),
+            addresses: None,
             traceparent: propagate::current_traceparent(),
         };
         fleet

@@ -14,6 +14,7 @@ pub(super) fn command_name(command: &Command) -> &'static str {
         Command::CreateToken { .. } => "create-token",
         Command::RevokeToken { .. } => "revoke-token",
         Command::Ready(_) | Command::Reports(_) => "readiness",
+        Command::Addresses { .. } => "addresses",
         Command::Health(_) => "health",
         Command::Suspect(_) => "suspect",
         Command::SlowStart(_) => "slow-start",

@@ -205,7 +205,7 @@ async fn report_out_of_service(
         findings.members.iter().filter(|member| member.id != findings.id && member.is_director())
     {
         let message =
-            ReportRequest { readiness: Some((&readiness).into()), traceparent: String::new() };
+            ReportRequest { readiness: Some((&readiness).into()), ..ReportRequest::default() };
         let mut request = Request::new(message);
         request.set_timeout(REPORT_TIMEOUT);
         match channels.peer_client(member).report(request).await {

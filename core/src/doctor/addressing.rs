@@ -7,10 +7,12 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::finding::{Check, Finding};
+use crate::fleet::address_report::MAX_REPORTED_ADDRESSES;
 use crate::kernel_target::Interfaces;
 use crate::model::PoolIndex;
 use crate::model::{Document, Member, Role, Vip};
 use crate::state::State;
+use crate::version::Feature;
 
 /// Maximum number of addresses that are considered for one interface.
 const MAX_ADDRESSES: usize = 256;
@@ -57,7 +59,7 @@ impl OwnInterface {
     }
 }
 
-fn is_global(address: IpAddr) -> bool {
+pub(crate) fn is_global(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(v4) => !v4.is_loopback() && !v4.is_link_local(),
         IpAddr::V6(v6) => !v6.is_loopback() && !v6.is_unicast_link_local(),
@@ -194,19 +196,21 @@ fn off_subnet_note(vip: &Vip, interfaces: &[OwnInterface]) -> Option<Finding> {
     ))
 }
 
-/// The real servers that need a VIP on their machine, but are no member's address.
+/// The real servers that need a VIP on their machine, but belong to no member.
 #[derive(Debug)]
 pub struct UnmanagedServers<'a> {
     /// The first pool of each address.
     pools: BTreeMap<IpAddr, &'a str>,
-    has_several_directors: bool,
+    state: &'a State,
 }
 
 impl<'a> UnmanagedServers<'a> {
     /// Collects those of `document`, which need not be the current one.
     #[must_use]
     pub fn new(state: &'a State, document: &'a Document) -> Self {
-        let registered: BTreeSet<&IpAddr> = state.members().flat_map(|it| &it.addresses).collect();
+        let reported = state.reported_owners();
+        let owned: BTreeSet<&IpAddr> =
+            state.members().flat_map(|it| &it.addresses).chain(reported.keys()).collect();
         let (mut pools, mut visited) = (BTreeMap::new(), BTreeSet::new());
         let index = PoolIndex::new(document);
         for service in &document.services {
@@ -216,14 +220,13 @@ impl<'a> UnmanagedServers<'a> {
             for pool in index.tiers(service) {
                 for server in state.real_servers(pool) {
                     let needs_vip = service.forwarding_to(server).keeps_ports();
-                    if needs_vip && !registered.contains(&server.address) {
+                    if needs_vip && !owned.contains(&server.address) {
                         pools.entry(server.address).or_insert(pool.name.as_str());
                     }
                 }
             }
         }
-        let director_count = state.members().filter(|it| it.is_director()).count();
-        Self { pools, has_several_directors: director_count > 1 }
+        Self { pools, state }
     }
 
     /// Returns whether this has an address that `before` has not.
@@ -232,33 +235,50 @@ impl<'a> UnmanagedServers<'a> {
         self.pools.keys().any(|address| !before.pools.contains_key(address))
     }
 
-    /// Returns a finding for each of them that is on the machine of `member`.
+    /// Returns a finding for each of them that is on the machine of `member`, and that a report cannot make its own.
     #[must_use]
     pub fn findings(&self, member: &Member, interfaces: &[OwnInterface]) -> Vec<Finding> {
         // IPVS delivers to a local address by itself.
-        if member.is_director() && !self.has_several_directors {
+        if member.is_director() && self.state.members().filter(|it| it.is_director()).count() == 1 {
             return Vec::new();
         }
         let own = interfaces.iter().flat_map(|it| &it.addresses).map(IpNet::addr);
-        let name = &member.name;
-        let finding = |(address, pool): (IpAddr, &&str)| {
-            Finding::warning(
-                Check::Configuration,
-                format!(
-                    "pool {pool} lists {address}, an address that {name} has not registered, so its agent sets up no \
-                     VIP for that real server"
-                ),
-                format!(
-                    "add it to `addresses` in agent.toml on {name}, and rejoin the node (docs/recovery.md); or list {} \
-                     in the pool",
-                    member.grpc.ip()
-                ),
-            )
+        let finding = |address: IpAddr| {
+            let pool = self.pools.get(&address)?;
+            let (cause, remedy) = self.cause_and_remedy(member, address)?;
+            let problem = format!(
+                "pool {pool} lists {address}, but {} sets up no VIP for it, because {cause}",
+                member.name
+            );
+            Some(Finding::warning(Check::Configuration, problem, remedy))
         };
-        own.filter_map(|it| Some((it, self.pools.get(&it)?)))
-            .take(MAX_FINDINGS)
-            .map(finding)
-            .collect()
+        own.filter_map(finding).take(MAX_FINDINGS).collect()
+    }
+
+    /// Returns `None` if `member` is about to report `address`, and to set itself up.
+    fn cause_and_remedy(&self, member: &Member, address: IpAddr) -> Option<(String, String)> {
+        let state = self.state;
+        if !state.allows(Feature::REPORTED_ADDRESSES) {
+            let cause =
+                "the node has not joined with that address, and the upgrade is not finalized";
+            let remedy =
+                format!("run `lvsctl upgrade finalize`, or list {} in the pool", member.grpc.ip());
+            return Some((cause.to_owned(), remedy));
+        }
+        let is_rival = |other: &&Member| {
+            other.id != member.id && state.reported_addresses(other.id).contains(&address)
+        };
+        if let Some(Member { name, .. }) = state.members().find(is_rival) {
+            let remedy = format!(
+                "remove the address from one of the machines; if {name} is gone, run `lvsctl node remove {name}`"
+            );
+            return Some((format!("{name} reports that address too"), remedy));
+        }
+        (state.reported_addresses(member.id).len() >= MAX_REPORTED_ADDRESSES).then(|| {
+            let cause = format!("a node reports at most {MAX_REPORTED_ADDRESSES} addresses");
+            let remedy = "add it to `addresses` in that node's agent.toml, and rejoin the node (docs/recovery.md)";
+            (cause, remedy.to_owned())
+        })
     }
 }
 
@@ -289,6 +309,8 @@ mod tests {
     use super::*;
     use crate::command::Candidate;
     use crate::model::{Forwarding, NodeId, Pool, RealServer, Service};
+    use crate::state::Parts;
+    use crate::version::OLDEST;
 
     fn ip(text: &str) -> IpAddr {
         text.parse().unwrap()
@@ -350,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn unregistered_address_is_reported_only_where_the_server_needs_the_vip() {
+    fn unregistered_address_is_reported_before_finalizing_where_the_server_needs_the_vip() {
         let count = |role: Role, forwarding: Forwarding, server: &str| {
             let own = ip("192.0.2.1");
             let candidate = Candidate {
@@ -365,7 +387,8 @@ mod tests {
                 services: vec![Service { forwarding, ..Service::new("http", "www", 80, "web") }],
                 ..Document::default()
             };
-            let state = State::init("shop", candidate);
+            let parts = Parts { version: OLDEST, ..State::init("shop", candidate).parts() };
+            let state = State::from_parts(parts).unwrap();
             let member = state.member(NodeId(1)).unwrap();
             UnmanagedServers::new(&state, &document).findings(member, &machine()).len()
         };

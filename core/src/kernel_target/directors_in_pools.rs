@@ -119,8 +119,8 @@ pub fn undeclared_address_faults(
     }
     let faults = looping.into_iter().map(|address| {
         format!(
-            "real server {address} is this director, so packets loop between the directors; add the address to \
-             `addresses` in agent.toml and rejoin with `lvs-agent join --replace`"
+            "real server {address} is this director, so packets loop between the directors; if this lasts, add the \
+             address to `addresses` in agent.toml and rejoin with `lvs-agent join --replace`"
         )
     });
     faults.collect()

@@ -24,6 +24,8 @@ pub(super) struct Assessment<'a> {
     pub(super) real_server: RealServer,
     /// The real server's node, or `None` if the real server is unmanaged.
     pub(super) node: Option<&'a Member>,
+    /// The node that sets up an unmanaged real server, because it has reported the address.
+    pub(super) reporting_node: Option<&'a Member>,
     /// Whether the real server is in the IPVS table, provided that its pool is the one that gets new connections.
     pub(super) serving: bool,
     /// Whether the real server serves despite a failing health check.
@@ -204,6 +206,7 @@ pub(super) fn assess_real_servers<'a>(
         assessments.push(Assessment {
             real_server,
             node,
+            reporting_node: lookup.reporting_node_at(real_server.address),
             serving,
             kept_by_min_healthy,
             reason,

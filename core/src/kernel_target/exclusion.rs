@@ -44,6 +44,7 @@ pub fn blocked_vips(state: &State, node: NodeId, set: &SetName) -> BlockedVips {
     if !member.is_real_server() && !has_several_directors(state) {
         return blocked;
     }
+    let own_addresses = state.machine_addresses(member);
     for (index, service) in document.services.iter().enumerate() {
         let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
         if vip.is_routed() || vip.failover_set != *set {
@@ -52,7 +53,7 @@ pub fn blocked_vips(state: &State, node: NodeId, set: &SetName) -> BlockedVips {
         let mut open_ports = Vec::new();
         for pool in document_index.pool_and_sorry_pools(pool) {
             let own_real_servers = state.real_servers(pool).iter().filter(|real_server| {
-                member.addresses.contains(&real_server.address)
+                own_addresses.contains(&real_server.address)
                     && service.forwarding_to(real_server).keeps_ports()
             });
             for real_server in own_real_servers {

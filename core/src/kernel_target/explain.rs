@@ -51,7 +51,7 @@ pub struct RealServerView {
     /// The configured or overridden weight. 0 while the real server is drained or suspect, or a sorry pool replaces its
     /// pool.
     pub weight: u32,
-    /// The real server's node, or `None` if the real server is unmanaged.
+    /// The node that has registered or reported the real server's address, if any.
     pub node: Option<NodeName>,
     /// Whether the health check fails.
     pub failing: bool,
@@ -234,6 +234,7 @@ impl PoolViewBuilder {
         let Assessment {
             real_server,
             node,
+            reporting_node,
             serving,
             reason,
             is_intentional,
@@ -255,7 +256,7 @@ impl PoolViewBuilder {
         self.views.push(RealServerView {
             address: socket_addr,
             weight: real_server.weight,
-            node: node.map(|node| node.name.clone()),
+            node: node.or(reporting_node).map(|node| node.name.clone()),
             failing: inputs.health_failure.is_some(),
             serving,
             reason,

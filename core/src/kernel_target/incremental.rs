@@ -162,6 +162,7 @@ impl CachedPlan {
             || self.plan.real_server.addresses.is_empty())
             && roles.excluded == self.roles.excluded
             && old_state.has_same_members(state)
+            && old_state.has_same_reported_addresses(state)
             && old_state.has_same_local_overlay(state)
             && old_state.ip_forward() == state.ip_forward()
             && old_document.vips == new_document.vips

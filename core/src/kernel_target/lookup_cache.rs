@@ -1,6 +1,7 @@
 //! Caches the planner's lookups by name and address, so that planning thousands of services takes one pass instead of
 //! one pass per service.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -18,6 +19,8 @@ pub(super) struct LookupCache<'a> {
     pub(super) document_index: DocumentIndex<'a>,
     real_server_nodes_by_address: BTreeMap<IpAddr, &'a Member>,
     directors_by_address: BTreeMap<IpAddr, &'a Member>,
+    /// Computed on first use.
+    reported_owners: OnceCell<BTreeMap<IpAddr, &'a Member>>,
     /// The configuration that each node's readiness report refers to. Filled lazily.
     reported_configs: BTreeMap<NodeId, ReportedConfig>,
     /// The required configuration of every real server node. Computed on first use.
@@ -63,6 +66,7 @@ impl<'a> LookupCache<'a> {
             document_index,
             real_server_nodes_by_address,
             directors_by_address,
+            reported_owners: OnceCell::new(),
             reported_configs: BTreeMap::new(),
             real_server_configs,
             previous_revision: None,
@@ -72,6 +76,16 @@ impl<'a> LookupCache<'a> {
     /// Returns the node with the real server role that owns `address`.
     pub(super) fn real_server_node_at(&self, address: IpAddr) -> Option<&'a Member> {
         self.real_server_nodes_by_address.get(&address).copied()
+    }
+
+    /// Returns the node with the real server role that has reported `address`. It has no say in whether that serves.
+    pub(super) fn reporting_node_at(&self, address: IpAddr) -> Option<&'a Member> {
+        self.reported_owners().get(&address).copied().filter(|member| member.is_real_server())
+    }
+
+    fn reported_owners(&self) -> &BTreeMap<IpAddr, &'a Member> {
+        let state = self.state;
+        self.reported_owners.get_or_init(|| state.reported_owners())
     }
 
     pub(super) fn director_at(&self, address: IpAddr) -> Option<&'a Member> {
@@ -114,7 +128,8 @@ impl<'a> LookupCache<'a> {
     }
 
     pub(super) fn member_addresses(&self) -> BTreeSet<IpAddr> {
-        self.state.members().flat_map(|member| member.addresses.iter().copied()).collect()
+        let registered = self.state.members().flat_map(|member| &member.addresses);
+        registered.chain(self.reported_owners().keys()).copied().collect()
     }
 
     /// Returns the configuration with `digest` that an earlier revision required of `node`, if any.

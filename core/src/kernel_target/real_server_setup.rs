@@ -8,11 +8,31 @@ use super::document_index::DocumentIndex;
 use super::forwarding_setup;
 use crate::kernel_diff::{RealServerConfig, arp_sysctls};
 use crate::model::address_families::{allows_mixed_families, can_serve_vip};
-use crate::model::{Document, Member, NodeId};
+use crate::model::{Document, Forwarding, Member, NodeId};
 use crate::state::State;
 
 /// The required configuration of each member as a real server.
 pub(super) type RealServerConfigs = BTreeMap<NodeId, RealServerConfig>;
+
+/// Members with the reported addresses at which they have a tunnel appended to their registered ones.
+///
+/// A tunnel is named by the position of its address. Other reported addresses must not count, because a change of them
+/// would rename the tunnel.
+#[derive(Default)]
+struct TunnelEnds(BTreeMap<NodeId, Member>);
+
+impl TunnelEnds {
+    fn including<'a>(&'a mut self, member: &'a Member, address: IpAddr) -> &'a Member {
+        if member.addresses.contains(&address) {
+            return member;
+        }
+        let extended = self.0.entry(member.id).or_insert_with(|| member.clone());
+        if !extended.addresses.contains(&address) {
+            extended.addresses.push(address);
+        }
+        extended
+    }
+}
 
 /// Returns the configuration that `member` needs for the services of `document`, using the real servers discovered so
 /// far.
@@ -43,6 +63,12 @@ pub(super) fn plan_real_server_configs<'a>(
             owners.entry(*address).or_default().push(member);
         }
     }
+    for (address, member) in state.reported_owners() {
+        if configs.contains_key(&member.id) {
+            owners.entry(address).or_default().push(member);
+        }
+    }
+    let mut tunnel_ends = TunnelEnds::default();
     let can_loop = has_several_directors(state);
     for (index, service) in document.services.iter().enumerate() {
         let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
@@ -55,6 +81,10 @@ pub(super) fn plan_real_server_configs<'a>(
                 let owners = owners.filter(|it| it.is_real_server() || implies_role);
                 for member in owners.filter(|it| !(vip.is_routed() && vip.routed.includes(it))) {
                     let config = configs.entry(member.id).or_default();
+                    let member = match service.forwarding_to(real_server) {
+                        Forwarding::Tunnel(_) => tunnel_ends.including(member, real_server.address),
+                        Forwarding::Dr | Forwarding::Nat => member,
+                    };
                     if service.forwarding_to(real_server).keeps_ports() {
                         config.addresses.extend(service.served(vip));
                     }

@@ -16,6 +16,7 @@ mod listeners;
 mod new_servers;
 mod overrides;
 mod readiness;
+mod reported_addresses;
 mod routed;
 mod sorry;
 mod suspects;

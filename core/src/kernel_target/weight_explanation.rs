@@ -250,7 +250,16 @@ fn explain_real_server(
             (socket_addr, node.is_some()),
         ),
     });
-    links.push(explain_machine_setup(state, inputs.obstacle.as_ref(), node.map(|node| &node.name)));
+    links.push(match assessment.reporting_node.filter(|_| inputs.obstacle.is_none()) {
+        Some(reporter) => ExplanationStep::passing(
+            "agent",
+            format!(
+                "{} has reported this address and sets itself up; traffic does not wait for that",
+                reporter.name
+            ),
+        ),
+        None => explain_machine_setup(state, inputs.obstacle.as_ref(), node.map(|node| &node.name)),
+    });
     links.push(pool);
     WeightExplanation {
         address: socket_addr,

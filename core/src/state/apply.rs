@@ -128,6 +128,11 @@ impl State {
                 self.record_suspects(changes);
                 Outcome::Noted
             }
+            Command::Addresses { node, addresses } => {
+                self.record_addresses(node, addresses);
+                self.prune_removed_addresses();
+                Outcome::Noted
+            }
             Command::DynamicWeights(ratings) => {
                 self.record_dynamic_weights(ratings);
                 Outcome::Noted

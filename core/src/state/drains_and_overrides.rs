@@ -7,7 +7,7 @@ use super::State;
 use super::event_log::Events;
 use super::override_map::{Drains, Overrides};
 use crate::command::{Drain, Place, Verdict};
-use crate::model::{Document, PoolSource, RealServer};
+use crate::model::{Document, NodeId, PoolSource, RealServer};
 use crate::stored_text::is_rollback;
 use crate::version::Feature;
 
@@ -161,9 +161,16 @@ impl State {
                 );
             }
         }
+        let mut machines: BTreeMap<NodeId, Vec<IpAddr>> = BTreeMap::new();
+        if matched.len() < places.len() {
+            machines.extend(self.members().map(|member| (member.id, member.addresses.clone())));
+            for (address, member) in self.reported_owners() {
+                machines.entry(member.id).or_default().push(address);
+            }
+        }
         let has_matched_sibling = |place: &Place| {
-            let owners = self.members().filter(|member| member.addresses.contains(&place.address));
-            let mut addresses = owners.flat_map(|member| &member.addresses);
+            let mut addresses =
+                machines.values().filter(|it| it.contains(&place.address)).flatten();
             addresses.any(|&address| matched.contains(&Place { address, ..place.clone() }))
         };
         places.difference(&matched).copied().filter(|place| !has_matched_sibling(place)).collect()

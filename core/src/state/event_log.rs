@@ -226,6 +226,7 @@ impl AffectedPools {
             | Command::Amend(_)
             | Command::ApplyPending(_)
             | Command::Confirmation { update: ConfirmationUpdate::TakenBack { .. }, .. }
+            | Command::Addresses { .. }
             | Command::Admit(_)
             | Command::Remove { .. }
             | Command::Enrol(_)

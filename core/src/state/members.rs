@@ -1,5 +1,6 @@
 //! Admitting and removing members.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::event_log::AffectedPools;
@@ -29,10 +30,20 @@ impl State {
     pub(super) fn admit_member(&mut self, candidate: Candidate) -> NodeId {
         let adopted =
             self.rules().adopts_serving_machines && self.already_receives_traffic(&candidate);
+        let mut reported = BTreeSet::new();
         if let Some(old) = self.member_by_name(&candidate.name).cloned() {
-            self.remove_member(old.id);
+            let is_same_machine = old.addresses.iter().any(|it| candidate.addresses.contains(it));
+            if is_same_machine {
+                // Otherwise it would undo its setup until it has reported them again.
+                reported.clone_from(self.reported_addresses(old.id));
+            }
+            let machine = Member { addresses: self.machine_addresses(&old), ..old };
+            self.remove_member(machine.id);
             if self.rules().reports_replacements {
-                self.record_replacement(&old, &candidate);
+                self.emit_replacement(&machine, &candidate);
+                if !is_same_machine {
+                    self.vacate_addresses(&machine);
+                }
             }
         }
         let id = NodeId(self.next_node_id);
@@ -40,6 +51,7 @@ impl State {
         let Candidate { name, roles, addresses, grpc, lease } = candidate;
         Arc::make_mut(&mut self.members)
             .insert(id, Member { id, name, roles, addresses, grpc, lease });
+        self.record_addresses(id, reported);
         if adopted {
             self.readiness.insert(Readiness::adopted(id));
         }
@@ -47,8 +59,7 @@ impl State {
         id
     }
 
-    /// Emits the event for a replaced member. If the candidate is another machine, the old one counts as removed.
-    fn record_replacement(&mut self, old: &Member, candidate: &Candidate) {
+    fn emit_replacement(&mut self, old: &Member, candidate: &Candidate) {
         let reason = if old.grpc == candidate.grpc {
             format!("it joined again from {}", old.grpc)
         } else {
@@ -59,9 +70,6 @@ impl State {
             reason,
             ..Event::new(Kind::NodeReplaced)
         });
-        if !old.addresses.iter().any(|address| candidate.addresses.contains(address)) {
-            self.vacate_addresses(old);
-        }
     }
 
     pub(super) fn admit_with_token(&mut self, enrol: Enrol) -> Result<Outcome, Rejection> {
@@ -89,6 +97,7 @@ impl State {
         if self.members.len() == 1 {
             return Err(Rejection::LastVoter { name });
         }
+        let member = Member { addresses: self.machine_addresses(&member), ..member };
         self.remove_member(member.id);
         self.routes.drains.remove(&name);
         if vacates {
@@ -108,6 +117,7 @@ impl State {
 
     fn remove_member(&mut self, id: NodeId) {
         self.readiness.remove(id);
+        self.record_addresses(id, BTreeSet::new());
         self.join_tokens.remove_key(id);
         self.events.forget_node(id);
         if let Some(member) = Arc::make_mut(&mut self.members).remove(&id) {

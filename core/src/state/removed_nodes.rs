@@ -24,14 +24,14 @@ impl RemovedAddresses {
     pub(super) fn prune<'a>(
         &mut self,
         pool_addresses: impl Iterator<Item = IpAddr>,
-        members: impl Iterator<Item = &'a Member>,
+        member_addresses: impl Iterator<Item = &'a IpAddr>,
     ) {
         if self.0.is_empty() {
             return;
         }
         let mut kept: BTreeSet<IpAddr> = pool_addresses.filter(|at| self.0.contains(at)).collect();
-        for member in members {
-            kept.retain(|address| !member.addresses.contains(address));
+        for address in member_addresses {
+            kept.remove(address);
         }
         self.0 = kept;
     }

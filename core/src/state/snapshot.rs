@@ -20,6 +20,7 @@ impl State {
             members: self.members.values().cloned().collect(),
             former_members: self.former_members.iter().cloned().collect(),
             next_id: self.next_node_id,
+            reported_addresses: (*self.reported_addresses).clone(),
             readiness: self.readiness.iter().cloned().collect(),
             health: self
                 .health_faults
@@ -92,6 +93,9 @@ impl State {
             state.former_members.push_back(member);
         }
 
+        for (node, addresses) in parts.reported_addresses {
+            state.record_addresses(node, addresses);
+        }
         for discovered in parts.discovered {
             state.restore_discovery_result(discovered);
         }

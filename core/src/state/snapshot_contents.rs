@@ -1,5 +1,6 @@
 //! The parts of the state that a snapshot stores.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::audit_log::AuditLog;
@@ -13,7 +14,7 @@ use crate::command::{
     Discovered, Drain, DynamicWeight, HealthChange, Override, Place, Readiness, SlowStartStep,
 };
 use crate::fleet::fleet_id::FleetId;
-use crate::model::Member;
+use crate::model::{Member, NodeId};
 use crate::pki::ca_rotation::Authorities;
 use crate::pki::join_tokens::JoinTokens;
 use crate::pki::lease_keys::LeaseKeys;
@@ -38,6 +39,8 @@ pub struct Parts {
     pub former_members: Vec<Member>,
     /// The ID for the next admitted node, which is greater than every ID assigned so far.
     pub next_id: u64,
+    /// The addresses that members have reported besides their registered ones.
+    pub reported_addresses: BTreeMap<NodeId, BTreeSet<IpAddr>>,
     /// Readiness reports, in ascending order of node ID.
     pub readiness: Vec<Readiness>,
     /// Health check failures, ordered by pool and address. `fault` is always set.

@@ -43,16 +43,22 @@ fn vip_on_the_wrong_interface_is_reported_and_the_advice_repairs_it() {
 }
 
 #[test]
-fn real_server_at_an_unregistered_address_of_a_member_is_reported() {
+fn real_server_sets_itself_up_for_an_address_that_it_did_not_join_with() {
     let cluster = Cluster::start_fleet("strict", Topology::WithWitness);
     let servers = "real_servers=[{ address: 192.168.4.3, port: 80 }]";
-    let _added =
-        cluster.ctl(A).run(&["pool", "add", "web", "check=none", servers]).expect_success();
-    let output = run(&cluster, "service add http vip=second port=80 pool=web");
-    let warning = "pool web lists 192.168.4.3, an address that rs-1 has not registered";
-    assert!(output.contains(warning), "{output}");
+    let add_pool = ["pool", "add", "web", servers, "check.kind=ping"];
+    let _added = cluster.ctl(A).run(&add_pool).expect_success();
+    let output = run(&cluster, "service add http vip=second port=80 pool=web --yes");
+    assert!(!output.contains("sets up no VIP"), "{output}");
+    cluster.wait_for_output(A, "explain http", 0, "rs-1 has reported this address");
+    let has_vip = "ip -4 address show dev lo | grep -q 'inet 192.168.4.'";
+    cluster
+        .lab
+        .run_on(RS_1.0, &format!("timeout 60 sh -c \"until {has_vip}; do sleep 0.1; done\""));
+
+    cluster.lab.run_on(LVS_2.0, "ip address add 192.168.4.3/32 dev lo");
+    let warning = "rs-1 sets up no VIP for it, because lvs-2 reports that address too";
     cluster.wait_for_status(A, warning, |it| it.warnings.iter().any(|it| it.contains(warning)));
-    cluster.wait_for_output(A, &format!("doctor {}", RS_1.0), 3, warning);
 }
 
 #[test]

@@ -21,7 +21,8 @@ use crate::api::members::admission::{Admission, join_mode, refusal_for_lack_of_t
 use crate::api::members::enrolment;
 use crate::api::members::real_server_readiness::ReadinessBatcher;
 use crate::controllers::{
-    failback, hash_scheduler_sync, local_journal_commit, routing_rollback, sole_voter_consent,
+    address_report, failback, hash_scheduler_sync, local_journal_commit, routing_rollback,
+    sole_voter_consent,
 };
 use crate::doctor::state_consistency;
 use crate::fleet::calls::call_error::CallError;
@@ -215,9 +216,14 @@ implement_service!(
             if !(context.forwarded
                 && request.extensions().get::<Identified>().is_some_and(|it| it.is_director()))
             {
-                check_sender(&request, readiness.node.0)?;
+                let addresses = request.get_ref().addresses.as_ref();
+                check_sender(&request, addresses.map_or(readiness.node.0, |it| it.node))?;
             }
             let message = request.into_inner();
+            if let Some(report) = &message.addresses {
+                address_report::submit(&self.handles.fleet, &context, report).await?;
+                return Ok(Response::new(wire::ReportResponse {}));
+            }
             self.handles
                 .fleet
                 .leader

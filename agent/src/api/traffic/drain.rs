@@ -59,6 +59,9 @@ async fn execute_drain(
     let state = fleet.serving.state();
     let mut places = parse_targets(&state, request)?;
     let for_reboot = request.for_reboot;
+    if for_reboot || context.only.is_some() {
+        omit_reported_addresses(&state, &request.what, &mut places);
+    }
     let selected = select_real_servers(&state, &places, request)?;
     let mut response = v1::DrainResponse {
         checked: request.undo && request.if_healthy,
@@ -293,7 +296,15 @@ pub(crate) fn resolve_target(state: &State, target: &str) -> Result<Vec<Place>, 
     let member = state
         .member_by_name(target)
         .ok_or_else(|| CallError::UnknownNode { name: target.to_owned() })?;
-    Ok(member.addresses.iter().copied().map(Place::all_ports).collect())
+    Ok(state.machine_addresses(member).into_iter().map(Place::all_ports).collect())
+}
+
+/// If `target` is a node, keeps only the addresses with which it has joined. A machine that drains itself has no
+/// authority over those that it has reported.
+fn omit_reported_addresses(state: &State, target: &str, places: &mut Vec<Place>) {
+    if let Some(member) = state.member_by_name(target) {
+        places.retain(|place| member.addresses.contains(&place.address));
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -446,6 +457,27 @@ mod tests {
         select_real_servers(state, &places, request)
             .map(|selected| selected.len())
             .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn reported_address_follows_an_operators_drain_but_not_the_nodes_own() {
+        let mut fleet = TestFleet::new();
+        let registered = resolve_target(&fleet.state, "web-1").unwrap();
+        let node = fleet.state.member_by_name("web-1").unwrap().id;
+        let reported = Place::all_ports([198, 51, 100, 3].into());
+        fleet.apply_command(Command::Addresses { node, addresses: [reported.address].into() });
+        let mut places = resolve_target(&fleet.state, "web-1").unwrap();
+        assert!(places.contains(&reported));
+        omit_reported_addresses(&fleet.state, "web-1", &mut places);
+        assert_eq!(places, registered);
+        let own = restrict_to_own_addresses(
+            &fleet.state,
+            "web-1",
+            vec![reported],
+            DrainsByOthers::Skip,
+            "",
+        );
+        assert!(matches!(own, Err(CallError::NotOwn { .. })));
     }
 
     #[test]

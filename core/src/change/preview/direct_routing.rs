@@ -33,8 +33,11 @@ pub(super) struct NewServer {
 pub(super) fn new_servers(old: &State, new: &State) -> Vec<NewServers> {
     let before = Services::new(old);
     let after = Services::new(new);
-    let with_agent: BTreeSet<&IpAddr> =
+    let reported = new.reported_owners();
+    let mut with_agent: BTreeSet<&IpAddr> =
         new.members().filter(|it| it.is_real_server()).flat_map(|it| &it.addresses).collect();
+    with_agent
+        .extend(reported.iter().filter(|(_, it)| it.is_real_server()).map(|(address, _)| address));
     let mut found = Vec::new();
     for (address, (service, vip)) in after.by_address.iter().filter(|(_, (it, _))| it.probe) {
         let previous = before.by_address.get(address).map(|(service, _)| *service);

@@ -100,7 +100,7 @@ pub fn simulate_failures(
 ) -> Simulation {
     let lost = |member: &&Member| dead.contains(&member.name);
     let dead_addresses: BTreeSet<_> =
-        state.members().filter(lost).flat_map(|member| member.addresses.clone()).collect();
+        state.members().filter(lost).flat_map(|member| state.machine_addresses(member)).collect();
     let (mut down, mut unnoticed) = (Vec::new(), Vec::new());
     for pool in &state.document().pools {
         let lost =

@@ -112,12 +112,13 @@ pub(super) fn displaced_programs(
     let effect = |NewPort { service, group, protocol, address }: NewPort<'_>| {
         let (holder, usage) = holder_usage(directors, group)?;
         let holder = old.member(holder)?;
+        let own_addresses = old.machine_addresses(holder);
         let is_listening = (usage.listeners.iter())
             .any(|(other, socket)| *other == protocol && socket_accepts(*socket, address));
         let mut servers = pools.tiers(service).flat_map(|it| new.real_servers(it));
         if !is_listening
             || directors.unserved_groups.contains(&group.name)
-            || servers.any(|it| holder.addresses.contains(&it.address))
+            || servers.any(|it| own_addresses.contains(&it.address))
         {
             return None;
         }

@@ -80,6 +80,9 @@ fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
         Command::Suspect(changes) => Wire::Suspect(internal::HealthChanges {
             changes: changes.iter().map(Into::into).collect(),
         }),
+        Command::Addresses { node, addresses } => {
+            Wire::Addresses(internal::AddressReport::new(*node, addresses))
+        }
         Command::DynamicWeights(ratings) => Wire::DynamicWeights(internal::DynamicWeights {
             weights: ratings.iter().map(Into::into).collect(),
         }),
@@ -194,6 +197,9 @@ fn decode_command(
         Wire::Suspect(wire) => Command::Suspect(
             wire.changes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         ),
+        Wire::Addresses(wire) => {
+            wire.parse().map(|(node, addresses)| Command::Addresses { node, addresses })?
+        }
         Wire::DynamicWeights(wire) => Command::DynamicWeights(
             wire.weights.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         ),

@@ -61,6 +61,11 @@ pub(super) fn snapshot_without_history(parts: Parts) -> internal::Snapshot {
         members: parts.members.iter().map(Into::into).collect(),
         former_members: parts.former_members.iter().map(Into::into).collect(),
         next_id: parts.next_id,
+        reported_addresses: parts
+            .reported_addresses
+            .iter()
+            .map(|(node, addresses)| internal::AddressReport::new(*node, addresses))
+            .collect(),
         readiness: parts.readiness.iter().map(Into::into).collect(),
         health: parts.health.iter().map(Into::into).collect(),
         suspects: parts.suspects.iter().map(Into::into).collect(),
@@ -166,6 +171,11 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
         members: decode_all(snapshot.members, TryInto::try_into)?,
         former_members: decode_all(snapshot.former_members, TryInto::try_into)?,
         next_id: snapshot.next_id,
+        reported_addresses: snapshot
+            .reported_addresses
+            .iter()
+            .map(internal::AddressReport::parse)
+            .collect::<Result<_, _>>()?,
         readiness: snapshot.readiness.into_iter().map(Into::into).collect(),
         health: decode_all(snapshot.health, TryInto::try_into)?,
         suspects: decode_all(snapshot.suspects, TryInto::try_into)?,

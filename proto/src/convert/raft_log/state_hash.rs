@@ -32,6 +32,7 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
         members,
         former_members,
         next_id,
+        reported_addresses,
         removed_addresses,
         readiness,
         mut health,
@@ -72,7 +73,7 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
             Snapshot { amended, cluster_version, inherits_full_forwarding, fleet_id, ..empty() },
         ),
         ("revision", Snapshot { fleet, revision, pending_change, ..empty() }),
-        ("members", Snapshot { members, former_members, next_id, ..empty() }),
+        ("members", Snapshot { members, former_members, next_id, reported_addresses, ..empty() }),
         ("removed real servers", Snapshot { removed_addresses, ..empty() }),
         ("readiness", Snapshot { readiness, ..empty() }),
         (

@@ -241,6 +241,12 @@ fn real_server_commands() -> Vec<BoxedStrategy<Command>> {
                 })
             })
             .boxed(),
+        (1..5_u64, vec(last_octet(), 0..3))
+            .prop_map(|(id, hosts)| {
+                let addresses = hosts.into_iter().map(|it| real_server_at(it).address).collect();
+                Command::Addresses { node: NodeId(id), addresses }
+            })
+            .boxed(),
         last_octet().prop_map(|last_octet| Command::Admit(sample_node(last_octet))).boxed(),
         (last_octet(), proptest::bool::weighted(0.8))
             .prop_map(|(last_octet, vacates)| Command::Remove {
@@ -377,11 +383,12 @@ const fn command_kind_index(command: &Command) -> usize {
         Command::SetFleetId(_) => 27,
         Command::Merge(_) => 28,
         Command::Suspect(_) => 29,
+        Command::Addresses { .. } => 30,
         Command::Finalize { .. } => COMMAND_KINDS - 1,
     }
 }
 
-const COMMAND_KINDS: usize = 31;
+const COMMAND_KINDS: usize = 32;
 
 fn three_node_fleet(version: u32) -> State {
     let mut state = State::init("blue", sample_node(1));
