@@ -50,7 +50,8 @@ pub enum Command {
         #[arg(long, value_name = "FILE", conflicts_with = "token")]
         token_file: Option<PathBuf>,
         /// Rejoin under a new node ID, with the roles and addresses now in agent.toml. The agent must be
-        /// stopped. The kernel state is not changed. On a new machine, replace the stopped node of the same name.
+        /// stopped. The kernel state is not changed. On a new machine, replace the stopped node of the same name,
+        /// and take its roles unless --roles or agent.toml gives others.
         #[arg(long)]
         replace: bool,
         /// Join as a director that tracks nothing, although other directors have tracked items.

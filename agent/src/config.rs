@@ -31,6 +31,7 @@ pub(crate) use check_programs::Checks;
 use errors::{AddressError, DurationError, KeyError, ValueError};
 pub use join::Join;
 pub(crate) use join::derived_keys_path;
+pub(crate) use lease_timing::ADAPTIVE_PROFILE;
 pub(crate) use lease_timing::Beat;
 pub(crate) use notify::NotifyScript;
 pub(crate) use routing_daemon::RoutingDaemon;
@@ -214,18 +215,19 @@ fn format_faults(faults: &[Fault]) -> String {
 }
 
 impl Config {
-    /// Reads and validates the file. If the name, roles or addresses are missing, uses those that the node joined with.
+    /// Reads and validates the file. For a missing name, roles, addresses or timing, uses what the node joined with.
     ///
     /// # Errors
     ///
     /// If the file cannot be read, is not valid TOML, or has invalid values. The error lists all invalid values.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let file_table = read_table(path)?;
+        let mut file_table = read_table(path)?;
         // A unit test must not take the name of the node that it runs on.
         let default_dir = if cfg!(test) { "/nonexistent" } else { DEFAULT_DATA_DIR };
         let data_dir =
             file_table.get("data_dir").and_then(toml::Value::as_str).unwrap_or(default_dir);
         let mut merged = read_table(&derived_keys_path(data_dir.as_ref())).unwrap_or_default();
+        lease_timing::add_inherited_timing(&mut file_table, &merged);
         merged.extend(file_table);
         Self::from_table(merged)
             .map_err(|faults| ConfigError::Faults { path: path.to_owned(), faults })

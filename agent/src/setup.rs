@@ -8,6 +8,7 @@ mod config_file;
 pub mod doctor;
 pub mod enrol;
 mod error;
+pub(crate) mod fleet_timing;
 pub(crate) mod initial_ca;
 mod instructions;
 mod join;

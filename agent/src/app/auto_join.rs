@@ -112,7 +112,7 @@ async fn try_join(
     let _lock = lock(path);
     let identity = match token {
         Some(token) => enrol::join(&mut machine, address, &token, insecure).await?,
-        None => bootstrap::join(&machine, address, insecure).await?,
+        None => bootstrap::join(&mut machine, address, insecure).await?,
     };
     tracing::info!(fleet = identity.fleet, node = identity.name, id = %identity.id, "joined");
     Ok(())

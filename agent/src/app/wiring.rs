@@ -111,6 +111,7 @@ impl<'a> Wiring<'a> {
                 keys: local_node.key_store.clone(),
                 lease_keyring: local_node.lease_keyring.clone(),
                 certificate_lifetime: config.certificate_lifetime,
+                timing: config.beat.timing,
                 rate_limit: login_rate_limiter.clone(),
             },
             data_path: DataPath {

@@ -23,7 +23,7 @@ pub(super) fn read_section(mut section: Section<'_>) -> Option<Join> {
     Some(Join { peers: peers?, token_file })
 }
 
-/// Returns the path of the file that stores `name`, `roles` and `addresses` if `agent.toml` lacks them.
+/// Returns the path of the file that stores `name`, `roles`, `addresses` and the timing if `agent.toml` lacks them.
 pub(crate) fn derived_keys_path(data_dir: &Path) -> PathBuf {
     data_dir.join("node.toml")
 }

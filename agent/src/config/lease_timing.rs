@@ -34,7 +34,18 @@ impl Beat {
 }
 
 /// Name of the profile in which the holder chooses the timing automatically.
-const ADAPTIVE_PROFILE: &str = "adaptive";
+pub(crate) const ADAPTIVE_PROFILE: &str = "adaptive";
+
+/// Adds the timing that the node took from its fleet to the `[beat]` of `file`, unless that sets a timing.
+pub(super) fn add_inherited_timing(file: &mut toml::Table, derived_keys: &toml::Table) {
+    let inherited = derived_keys.get("beat").and_then(toml::Value::as_table);
+    let own = file.get_mut("beat").and_then(toml::Value::as_table_mut);
+    if let Some((own, inherited)) = own.zip(inherited)
+        && !["profile", "promise_ms", "lease_ms", "beat_ms"].iter().any(|it| own.contains_key(*it))
+    {
+        own.extend(inherited.clone());
+    }
+}
 
 /// Reads `[beat]`. Returns `None` if the timing is invalid.
 pub(super) fn read_section(mut section: Section<'_>) -> Option<Beat> {

@@ -70,11 +70,11 @@ impl Doctor {
         let filter_fault =
             lease_status.gate_faults.iter().find(|it| matches!(it, FilterFault::Failed(_)));
         machine.process.ungated = filter_fault.map(ToString::to_string);
-        let (clocks, diverged, firewall_findings, directors, large_packets) = tokio::join!(
+        let (clocks, diverged, firewall_findings, (voters, responses), large_packets) = tokio::join!(
             self.clock_offsets(&state),
             state_consistency::compare_with_voters(&self.fleet),
             self.firewall_findings(),
-            self.fleet.query_directors(),
+            self.fleet.query_voters(),
             large_packet_finding(&self.fleet, &state)
         );
         machine.clocks = clocks;
@@ -105,7 +105,7 @@ impl Doctor {
         if purpose.is_director() {
             findings.extend(doctor::check_leftovers(&state));
             findings.extend(doctor::check_full_forwarding(&state));
-            findings.extend(director_differences(&state, &directors));
+            findings.extend(director_differences(&state, &voters, &responses));
             let notes = no_standby_notes(&state).into_iter();
             findings.extend(
                 notes.filter(|(name, _)| *name == self.fleet.identity.name).map(|(_, it)| it),

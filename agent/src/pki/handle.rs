@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::fleet::membership::Change;
+use lvsmesh_core::lease::Timing;
 use lvsmesh_core::model::Member;
 
 use super::issuer::Issuer;
@@ -26,6 +27,8 @@ pub(crate) struct Pki {
     pub lease_keyring: LeaseKeyring,
     /// Validity of the certificates that this node issues.
     pub certificate_lifetime: Duration,
+    /// This node's lease timing, which it passes on to the machines that it admits.
+    pub timing: Timing,
     /// Rate limit for clients without a certificate.
     pub rate_limit: RateLimiter,
 }

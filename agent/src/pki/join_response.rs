@@ -6,6 +6,7 @@ use lvsmesh_proto::internal::v1::{JoinResponse, LeaseKey};
 
 use super::handle::Pki;
 use crate::fleet::calls::call_error::CallError;
+use crate::setup::fleet_timing::timing_keys;
 
 impl Pki {
     /// Waits until this node has applied the admission of `id`, then builds the response, which includes the lease key.
@@ -44,6 +45,7 @@ impl Pki {
             epoch: identity.epoch,
             leader: identity.id.0,
             tracking_directors: Vec::new(),
+            timing: timing_keys(&self.timing),
         })
     }
 }

@@ -9,7 +9,7 @@ use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::{Document, Fleet, Member, NoQuorum, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
-use lvsmesh_proto::internal::v1::{JoinRequest, JoinResponse};
+use lvsmesh_proto::internal::v1::{self as wire, JoinRequest, JoinResponse};
 use tonic::{Request, Response, Status};
 
 use super::address_checks::{
@@ -147,15 +147,15 @@ fn pair_document(fleet: &str, node: &str) -> Apply {
 /// If this machine is already in a fleet, the agent is unreachable or rejects the request, or the data directory cannot
 /// be written.
 pub async fn join(
-    machine: &Machine,
+    machine: &mut Machine,
     address: SocketAddr,
     insecure: bool,
 ) -> Result<Identity, BootstrapError> {
-    let config = &machine.config;
+    let config = &machine.config.clone();
     if config.tls.is_none() && !insecure {
         return Err(BootstrapError::NoToken);
     }
-    if machine.roles().is_none() {
+    if machine.roles().is_none() && !machine.inherits_roles() {
         return Err(MachineError::Undecided.into());
     }
     let credentials = credentials(config, insecure)?;
@@ -167,11 +167,12 @@ pub async fn join(
     let log = prepare_data_dir_for_join(machine)?;
     let mut agent = Channels::new(connector).peer(address);
     let request = JoinRequest {
-        candidate: Some((&candidate(config)).into()),
+        candidate: Some(wire_candidate(machine)),
         level: LEVEL,
         automatic: machine.joins_automatically,
         replace: machine.replaces,
         lacks_tracking: machine.lacks_tracking,
+        inherits_roles: machine.inherits_roles(),
     };
     let response =
         send_join_request(address, request, async |request| agent.join(request).await).await?;
@@ -180,7 +181,11 @@ pub async fn join(
     let identity = identity_from_response(config, &response).map_err(invalid_response)?;
     response.warnings.iter().for_each(|line| tracing::warn!("{line}"));
     let leader = NodeId(response.leader);
+    let timing = response.timing.clone();
     let seed = initial_state_from_members(response).map_err(invalid_response)?;
+    if let Some(own_member) = seed.member(identity.id) {
+        machine.set_roles(&own_member.roles);
+    }
     if let Some(credentials) = &credentials {
         credentials.check_fleet(&identity.fleet)?;
     } else {
@@ -189,6 +194,7 @@ pub async fn join(
     remove_old_identity(machine)?;
     initial_log::join(&log, identity.id, &seed)?;
     machine.save_derived_keys()?;
+    machine.adopt_timing(timing.as_ref());
     identity.store(&config.data_dir)?;
     warn_of_missing_addresses(config);
     warn_of_unreachable_leader(config, seed.member(leader)).await;
@@ -258,6 +264,15 @@ pub fn candidate(config: &Config) -> Candidate {
         grpc: config.advertise.grpc,
         lease: config.advertise.lease,
     }
+}
+
+/// Like [`candidate`], but without roles if the fleet is to assign them.
+pub(super) fn wire_candidate(machine: &Machine) -> wire::Candidate {
+    let mut candidate = wire::Candidate::from(&candidate(&machine.config));
+    if machine.roles().is_none() {
+        (candidate.director, candidate.real_server) = (false, false);
+    }
+    candidate
 }
 
 /// Returns one line for each setting in `agent.toml` that differs from the node's member record.

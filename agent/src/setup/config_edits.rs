@@ -22,7 +22,8 @@ pub struct SharedOptions {
     /// with a check every 100 ms. May be repeated.
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub track_process: Vec<String>,
-    /// The timing profile, which sets `beat.profile` in agent.toml. `relaxed` suits virtual machines.
+    /// The timing profile, which sets `beat.profile` in agent.toml. `relaxed` suits virtual machines. Without it and
+    /// without a timing in agent.toml, `join` takes the fleet's.
     #[arg(long, value_name = "PROFILE", value_parser = ["fast", "default", "relaxed", "wan", "adaptive"])]
     pub profile: Option<String>,
     /// Enable and start the agent with systemd, and wait until this node has caught up with the fleet.
@@ -156,13 +157,25 @@ fn edit_text(
         add_tracked_process(&mut file, process)?;
     }
     let edited = file.to_string();
-    Ok(if edited == unedited {
-        text.to_owned()
-    } else if text.contains("\r\n") {
+    Ok(if edited == unedited { text.to_owned() } else { with_line_ends_of(text, edited) })
+}
+
+/// Returns the text with these keys under `[beat]`.
+pub(super) fn with_beat_keys(text: &str, keys: &[(&str, Value)]) -> Result<String, String> {
+    let mut file: DocumentMut =
+        text.parse().map_err(|error: TomlError| error.message().to_owned())?;
+    for (key, value) in keys {
+        set_value(&mut section(&mut file, &["beat"])?[*key], value.clone());
+    }
+    Ok(with_line_ends_of(text, file.to_string()))
+}
+
+fn with_line_ends_of(original: &str, edited: String) -> String {
+    if original.contains("\r\n") {
         edited.replace("\r\n", "\n").replace('\n', "\r\n")
     } else {
         edited
-    })
+    }
 }
 
 /// Keeps the old value's comment, and the quotes of an equal string.

@@ -13,8 +13,8 @@ use rcgen::KeyPair;
 
 use super::address_checks::{warn_of_missing_addresses, warn_of_unreachable_leader};
 use super::bootstrap::{
-    self, candidate, prepare_data_dir_for_join, remove_if_exists, remove_old_identity,
-    send_join_request,
+    self, prepare_data_dir_for_join, remove_if_exists, remove_old_identity, send_join_request,
+    wire_candidate,
 };
 use super::busy_agent::retry_while_busy;
 use super::error::BootstrapError;
@@ -89,20 +89,17 @@ async fn join_with_token(
     handshake.map_err(|error| connect_error(address, &error))?;
 
     let key = KeyPair::generate().map_err(IssueError::Sign)?;
-    let mut candidate = wire::Candidate::from(&candidate(&machine.config));
-    if machine.roles().is_none() {
-        (candidate.director, candidate.real_server) = (false, false);
-    }
     let request = EnrolRequest {
         token: token.id.clone(),
         secret: token.secret.bytes(),
-        candidate: Some(candidate),
+        candidate: Some(wire_candidate(machine)),
         request: Request::write(&key)?,
         level: LEVEL,
         from: String::new(),
         automatic: machine.joins_automatically,
         replace: machine.replaces,
         lacks_tracking: machine.lacks_tracking,
+        inherits_roles: machine.inherits_roles(),
     };
     let connector = Connector::anonymous(tls_config).for_joining();
     let enrol = async |request: tonic::Request<EnrolRequest>| {
@@ -129,6 +126,7 @@ async fn join_with_token(
         bootstrap::identity_from_response(&machine.config, &joined).map_err(invalid_response)?;
     joined.warnings.iter().for_each(|line| tracing::warn!("{line}"));
     let leader = NodeId(joined.leader);
+    let timing = joined.timing.clone();
     let seed = bootstrap::initial_state_from_members(joined).map_err(invalid_response)?;
     let own_member = seed.member(identity.id).ok_or_else(incomplete_response)?;
     machine.set_roles(&own_member.roles);
@@ -140,6 +138,7 @@ async fn join_with_token(
     KeyStore::open(data_dir)?.store(&key, &CertificateBundle { certificate, authority })?;
     initial_log::join(log, identity.id, &seed)?;
     machine.save_derived_keys()?;
+    machine.adopt_timing(timing.as_ref());
     identity.store(data_dir)?;
     warn_of_missing_addresses(&machine.config);
     warn_of_unreachable_leader(&machine.config, seed.member(leader)).await;

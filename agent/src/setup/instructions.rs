@@ -75,8 +75,7 @@ fn shared_arguments(shared: &SharedOptions, role: Role) -> String {
         false => format!(" --track-process='{}'", name.replace('\'', r"'\''")),
     };
     let tracked = shared.track_process.iter().filter(|_| role == Role::Director).map(track);
-    let profile = shared.profile.iter().map(|name| format!(" --profile {name}"));
-    tracked.chain(profile).chain(shared.start.then(|| " --start".to_owned())).collect()
+    tracked.chain(shared.start.then(|| " --start".to_owned())).collect()
 }
 
 #[cfg(test)]
@@ -95,8 +94,8 @@ mod tests {
         let words = std::process::Command::new("sh").args(["-c", &script]).output().unwrap().stdout;
         assert_eq!(
             String::from_utf8_lossy(&words),
-            "--track-process|haproxy|--track-process=it's; $HOME|--profile|wan|--start|"
+            "--track-process|haproxy|--track-process=it's; $HOME|--start|"
         );
-        assert_eq!(shared_arguments(&shared, Role::RealServer), " --profile wan --start");
+        assert_eq!(shared_arguments(&shared, Role::RealServer), " --start");
     }
 }

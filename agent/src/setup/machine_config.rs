@@ -11,8 +11,10 @@ use std::path::{Path, PathBuf};
 
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::Role;
+use lvsmesh_proto::internal::v1::TimingKeys;
 
 use super::config_file::{create_file, encode, read_text, replace_file};
+use super::fleet_timing;
 use super::own_address::{detect_own_address, source_address_for};
 use crate::config::{self, Config, ConfigError, Fault};
 use crate::node::private_file;
@@ -114,6 +116,8 @@ pub struct Machine {
     pub(crate) joins_automatically: bool,
     /// Whether it tracks nothing, and may become a director only if no other director has tracked items.
     pub(super) lacks_tracking: bool,
+    /// The path of `agent.toml`; `None` for a member that rejoins by itself, with an unchanged configuration.
+    config_path: Option<PathBuf>,
     /// Pending additions to `agent.toml`.
     draft: Option<ConfigDraft>,
 }
@@ -124,7 +128,9 @@ struct ConfigDraft {
     /// The file's current contents, or `None` if it does not exist.
     existing_text: Option<String>,
     missing_keys: Vec<&'static str>,
-    /// Whether no roles were given, so that the fleet assigns them.
+    /// Whether neither the file nor the command line has roles.
+    lacks_roles: bool,
+    /// Whether nothing else in the file requires a role either, so that the fleet assigns them.
     fleet_assigns_roles: bool,
 }
 
@@ -137,6 +143,7 @@ impl From<Config> for Machine {
             starts_pair: false,
             joins_automatically: false,
             lacks_tracking: false,
+            config_path: None,
             draft: None,
         }
     }
@@ -167,7 +174,7 @@ impl Machine {
             Self::derive_missing_keys(path, table.is_some(), missing, options, join_address)?
         };
         check_options_match_config(&machine.config, options, path)?;
-        Ok(machine)
+        Ok(Self { config_path: Some(path.to_owned()), ..machine })
     }
 
     fn derive_missing_keys(
@@ -191,10 +198,8 @@ impl Machine {
         };
         let needs_director = Config::load_with_placeholders(path)
             .is_ok_and(|it| !it.track.items.is_empty() || it.routing.is_some());
-        let fleet_assigns_roles = is_missing("roles")
-            && options.roles.is_empty()
-            && join_address.is_some()
-            && !needs_director;
+        let lacks_roles = is_missing("roles") && options.roles.is_empty();
+        let fleet_assigns_roles = lacks_roles && join_address.is_some() && !needs_director;
         let roles = match options.roles.as_slice() {
             [] if fleet_assigns_roles => vec!["realserver".to_owned()],
             [] => vec!["director".to_owned()],
@@ -205,8 +210,13 @@ impl Machine {
         } else {
             None
         };
-        let draft =
-            ConfigDraft { path: path.to_owned(), existing_text, missing_keys, fleet_assigns_roles };
+        let draft = ConfigDraft {
+            path: path.to_owned(),
+            existing_text,
+            missing_keys,
+            lacks_roles,
+            fleet_assigns_roles,
+        };
         let config = Config::read(&draft.render(&name, &roles, address)).map_err(|faults| {
             let is_in_derived_key =
                 |fault: &Fault| draft.missing_keys.contains(&fault.key.as_str());
@@ -215,14 +225,7 @@ impl Machine {
                 false => ConfigError::Faults { path: path.to_owned(), faults }.into(),
             }
         })?;
-        Ok(Self {
-            config,
-            replaces: false,
-            starts_pair: false,
-            joins_automatically: false,
-            lacks_tracking: false,
-            draft: Some(draft),
-        })
+        Ok(Self { draft: Some(draft), ..Self::from(config) })
     }
 
     /// Returns the machine's roles, or `None` if the fleet is to assign them.
@@ -230,6 +233,18 @@ impl Machine {
     pub fn roles(&self) -> Option<&BTreeSet<Role>> {
         let undecided = self.draft.as_ref().is_some_and(|draft| draft.fleet_assigns_roles);
         (!undecided).then_some(&self.config.roles)
+    }
+
+    /// Returns whether the machine is to get the roles of the node that it replaces.
+    pub(super) fn inherits_roles(&self) -> bool {
+        self.replaces && self.draft.as_ref().is_some_and(|draft| draft.lacks_roles)
+    }
+
+    /// Stores the fleet's timing, unless the machine has its own. Call it after [`Self::save_derived_keys`].
+    pub(super) fn adopt_timing(&self, keys: Option<&TimingKeys>) {
+        if let Some((path, keys)) = self.config_path.as_ref().zip(keys) {
+            fleet_timing::adopt_timing(&self.config, path, keys);
+        }
     }
 
     /// Returns whether `agent.toml` had no address.

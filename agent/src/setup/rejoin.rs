@@ -62,7 +62,7 @@ async fn rejoin_via_member(
     let mut machine = Machine::from(config.clone());
     machine.replaces = true;
     if token.is_empty() {
-        bootstrap::join(&machine, address, insecure).await
+        bootstrap::join(&mut machine, address, insecure).await
     } else {
         enrol::join(&mut machine, address, &JoinToken::read(&token)?, insecure).await
     }

@@ -60,7 +60,7 @@ pub(super) fn collect_problems(
     add_discovery_problems(problems, status);
     directors::add_drains(problems, state, &status.nodes);
     directors::add_director_problems(problems, state, responses, impact);
-    for note in director_differences(state, responses) {
+    for note in director_differences(state, &raft.voters, responses) {
         problems.push(Problem::note("lvsctl doctor --all", note.what).about(Topic::Advice));
     }
     add_hash_table_problems(problems, state, responses);

@@ -1,7 +1,7 @@
 //! A director that joins with other options than the first is named, and needs consent to track nothing.
 
 use lvsmesh_tests::cluster::{Cluster, Software, Topology};
-use lvsmesh_tests::document::{LVS_1, LVS_2};
+use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
 
 #[test]
 fn replacement_without_the_tracked_item_and_profile_is_noted_with_exit_code_0() {
@@ -32,7 +32,7 @@ fn replacement_without_the_tracked_item_and_profile_is_noted_with_exit_code_0() 
     cluster.start(LVS_2.0);
     for command in ["status", "doctor lvs-2"] {
         cluster.wait_for_output(LVS_1.0, command, 0, "nothing is tracked on lvs-2");
-        cluster.wait_for_output(LVS_1.0, command, 0, "relaxed on lvs-1; wan on lvs-2");
+        cluster.wait_for_output(LVS_1.0, command, 0, "relaxed on lvs-1, rs-1; wan on lvs-2");
     }
     assert!(!status(&cluster).contains("node remove lvs-1"));
 }
@@ -68,4 +68,24 @@ fn director_that_would_track_nothing_needs_consent_and_keeps_its_token() {
     agent.run_subcommand_ok(&[join.as_slice(), &["--yes"]].concat());
     cluster.start(LVS_2.0);
     cluster.wait_for_output(LVS_1.0, "status", 0, "nothing is tracked on lvs-2");
+}
+
+#[test]
+fn replacement_takes_the_fleets_timing_and_the_replaced_nodes_roles() {
+    let mut cluster = Cluster::new(Software::Lvsmesh("strict"), "relaxed");
+    cluster.boot(Topology::WithWitness);
+    cluster.stop(RS_1.0);
+    let agent = &cluster.agents[RS_1.0];
+    agent.wipe_disk();
+    let read_config = || std::fs::read_to_string(agent.config_path()).unwrap();
+    let is_kept = |line: &&str| !line.starts_with("roles") && !line.starts_with("profile");
+    let bare = read_config().lines().filter(is_kept).collect::<Vec<_>>().join("\n");
+    std::fs::write(agent.config_path(), bare + "\n").unwrap();
+
+    let token = cluster.ctl(LVS_1.0).run(&["token", "create", "--roles", "director"]);
+    let join: Vec<&str> = token.out.split_whitespace().skip(1).chain(["--replace"]).collect();
+    agent.run_subcommand_ok(&join);
+    let config = read_config();
+    assert!(config.contains(r#"roles = ["realserver"]"#), "{config}");
+    assert!(config.contains(r#"profile = "relaxed""#), "{config}");
 }

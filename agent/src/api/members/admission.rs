@@ -7,7 +7,8 @@ use lvsmesh_core::command::{Candidate, Command, Outcome};
 use lvsmesh_core::fleet::membership::{JoinMode, may_replace};
 use lvsmesh_core::model::{Member, NodeId, Role};
 use lvsmesh_core::pki::join_tokens::Token;
-use lvsmesh_proto::internal::v1::JoinResponse;
+use lvsmesh_core::state::State;
+use lvsmesh_proto::internal::v1::{self as wire, JoinResponse};
 
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
@@ -32,6 +33,20 @@ pub(crate) const fn join_mode(automatic: bool, replace: bool) -> JoinMode {
         (false, false) => JoinMode::Command,
         (false, true) => JoinMode::Replace,
     }
+}
+
+/// Returns the candidate of a join request. With `inherits_roles`, it also gets the roles of the member with its name.
+pub(crate) fn requested_candidate(
+    state: &State,
+    candidate: Option<&wire::Candidate>,
+    inherits_roles: bool,
+) -> wire::Candidate {
+    let mut candidate = candidate.cloned().unwrap_or_default();
+    if let Some(replaced) = state.member_by_name(&candidate.name).filter(|_| inherits_roles) {
+        candidate.director |= replaced.is_director();
+        candidate.real_server |= replaced.is_real_server();
+    }
+    candidate
 }
 
 /// Returns the answer to a `candidate` that tracks nothing, if it would be a director and others have tracked items.
@@ -142,4 +157,30 @@ async fn is_running(fleet: &FleetHandle, member: &Member) -> bool {
         || query_incarnation(fleet.channels.peer_client(member), member, fleet.timeouts.answer)
             .await
             .is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replacement_without_roles_gets_those_of_the_replaced_node() {
+        let address = std::net::SocketAddr::from(([192, 0, 2, 1], 7400));
+        let member = Candidate {
+            name: "lvs-1".into(),
+            roles: [Role::Director, Role::RealServer].into(),
+            addresses: vec![address.ip()],
+            grpc: address,
+            lease: address,
+        };
+        let state = State::init("web", member);
+        let roles = |name: &str, inherits_roles| {
+            let sent = wire::Candidate { name: name.into(), ..wire::Candidate::default() };
+            let candidate = requested_candidate(&state, Some(&sent), inherits_roles);
+            (candidate.director, candidate.real_server)
+        };
+        assert_eq!(roles("lvs-1", true), (true, true));
+        assert_eq!(roles("lvs-1", false), (false, false));
+        assert_eq!(roles("lvs-2", true), (false, false));
+    }
 }

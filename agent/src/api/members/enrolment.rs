@@ -15,7 +15,7 @@ use lvsmesh_proto::internal::v1::{
 };
 use tonic::{Request, Response};
 
-use super::admission::{Admission, join_mode, refusal_for_lack_of_tracking};
+use super::admission::{Admission, join_mode, refusal_for_lack_of_tracking, requested_candidate};
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::membership::join_tracker::JoinTracker;
@@ -95,7 +95,8 @@ async fn admit_on_leader(
     let issuer = pki.issuer(keys).await?;
     let state = pki.fleet.applied_state();
     let token = verify_token(state.join_tokens().token(&message.token), message)?;
-    let candidate = parse_candidate(message.candidate.clone().unwrap_or_default(), &token.roles)?;
+    let candidate = requested_candidate(&state, message.candidate.as_ref(), message.inherits_roles);
+    let candidate = parse_candidate(candidate, &token.roles)?;
     let _version_lock =
         pki.fleet.check_joiner_feature_level(&candidate.name, message.level).await?;
     ensure_document_allows(state.declared_document(), &candidate)?;

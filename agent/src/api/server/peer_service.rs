@@ -17,7 +17,9 @@ use super::handler_state::Handles;
 use super::service_macro::{ResponseStream, implement_service};
 use crate::api::access::ca;
 use crate::api::changes::{change_trace, dry_run, preview_details, try_change};
-use crate::api::members::admission::{Admission, join_mode, refusal_for_lack_of_tracking};
+use crate::api::members::admission::{
+    Admission, join_mode, refusal_for_lack_of_tracking, requested_candidate,
+};
 use crate::api::members::enrolment;
 use crate::api::members::real_server_readiness::ReadinessBatcher;
 use crate::controllers::{
@@ -56,7 +58,10 @@ impl PeerService {
         // starts.
         let context = CallContext::for_non_idempotent_call(&request);
         let message = request.into_inner();
-        let candidate = Candidate::try_from(&message.candidate.clone().unwrap_or_default())
+        let state = self.handles.fleet.applied_state();
+        let candidate =
+            requested_candidate(&state, message.candidate.as_ref(), message.inherits_roles);
+        let candidate = Candidate::try_from(&candidate)
             .map_err(|error| CallError::Field { field: "candidate", reason: chain(&error) })?;
         if self.handles.pki.keys.is_some() {
             return Err(CallError::NeedsToken);

@@ -1,11 +1,11 @@
-//! Finds directors whose `agent.toml` differs from that of the others in their failover set, as after a replacement.
+//! Finds directors and voters whose `agent.toml` differs from that of the others, as after a replacement.
 //!
 //! A difference may be intended, so each is only a note.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::doctor::{Check, Finding};
-use lvsmesh_core::model::SetName;
+use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;
 
@@ -14,7 +14,11 @@ use super::node_status::{NodeResponses, successful_responses};
 /// The reachable directors of one failover set, by name.
 type Directors<'a> = BTreeMap<&'a str, &'a SelfResponse>;
 
-pub(crate) fn director_differences(state: &State, responses: &NodeResponses) -> Vec<Finding> {
+pub(crate) fn director_differences(
+    state: &State,
+    voters: &BTreeSet<NodeId>,
+    responses: &NodeResponses,
+) -> Vec<Finding> {
     let document = state.document();
     let mut notes = Vec::new();
     for set in document.failover_sets() {
@@ -29,14 +33,12 @@ pub(crate) fn director_differences(state: &State, responses: &NodeResponses) -> 
         } else {
             String::new()
         };
-        for note in
-            tracking_note(&directors, set, &scope).into_iter().chain(profile_note(&directors))
-        {
-            if !notes.contains(&note) {
-                notes.push(note);
-            }
-        }
+        notes.extend(tracking_note(&directors, set, &scope));
     }
+    let voting = successful_responses(responses).filter(|(id, _)| voters.contains(id));
+    notes.extend(timing_note(
+        voting.filter_map(|(id, response)| Some((state.member(id)?.name.as_str(), response))),
+    ));
     notes
 }
 
@@ -60,9 +62,11 @@ fn tracking_note(directors: &Directors<'_>, set: &SetName, scope: &str) -> Optio
     ))
 }
 
-fn profile_note(directors: &Directors<'_>) -> Option<Finding> {
+fn timing_note<'a>(
+    voters: impl IntoIterator<Item = (&'a str, &'a SelfResponse)>,
+) -> Option<Finding> {
     let mut by_profile = BTreeMap::<&str, Vec<&str>>::new();
-    for (name, response) in directors.iter().filter(|(_, it)| !it.timing_profile.is_empty()) {
+    for (name, response) in voters.into_iter().filter(|(_, it)| !it.timing_profile.is_empty()) {
         by_profile.entry(&response.timing_profile).or_default().push(name);
     }
     let groups: Vec<String> = by_profile
@@ -72,7 +76,7 @@ fn profile_note(directors: &Directors<'_>) -> Option<Finding> {
     (groups.len() > 1).then(|| {
         Finding::note(
             Check::Configuration,
-            format!("the directors' timing profiles differ: {}", groups.join("; ")),
+            format!("the voters' timing profiles differ: {}", groups.join("; ")),
             "set the same `profile` under an uncommented `[beat]` in agent.toml, and restart the changed agents",
         )
     })
@@ -100,6 +104,14 @@ mod tests {
         let note = tracking_note(&directors, &SetName::DEFAULT, "").unwrap();
         assert!(note.what.starts_with("nothing is tracked on lvs-2, unlike on lvs-1"), "{note}");
         assert_eq!(tracking_note(&directors, &SetName::new("db"), ""), None);
-        assert_eq!(profile_note(&directors), None);
+        assert_eq!(timing_note(directors), None);
+    }
+
+    #[test]
+    fn voters_are_named_by_their_timing() {
+        let [wan, fast] = ["wan", "fast"]
+            .map(|name| SelfResponse { timing_profile: name.into(), ..SelfResponse::default() });
+        let note = timing_note([("lvs-1", &wan), ("lvs-2", &wan), ("rs-1", &fast)]).unwrap();
+        assert!(note.what.ends_with("differ: fast on rs-1; wan on lvs-1, lvs-2"), "{note}");
     }
 }
