@@ -28,8 +28,8 @@ pub enum Command {
         /// The fleet's name: 1 to 63 characters of [a-z0-9-].
         #[arg(long, value_name = "NAME")]
         fleet: String,
-        /// The fleet is two directors. Sets `no_quorum: auto`, so that either serves alone; if the network between
-        /// them splits, both hold the VIPs.
+        /// Set `no_quorum: auto`. Unlike the default, it lets either of two directors serve alone even after a real
+        /// server has joined as a third voter. If the network between them splits, both hold the VIPs.
         #[arg(long)]
         pair: bool,
         #[command(flatten)]

@@ -128,6 +128,10 @@ fn fleet_status_at(
         drains: state.drains().map(drain_status).collect(),
         revisions: Vec::new(),
         summary: None,
+        adaptive_policy: state
+            .reported_adaptive_policy()
+            .map(|it| it.name().to_owned())
+            .unwrap_or_default(),
         subnets: addressing::director_subnets(&MemberInterfaces::new(state, responses)),
     };
     if leader_with_quorum.is_none() {

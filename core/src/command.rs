@@ -1,5 +1,6 @@
 //! Commands of the replicated state machine, and their outcomes.
 
+mod adaptive_step;
 mod audit;
 mod change_confirmation;
 mod drain;
@@ -12,6 +13,7 @@ mod slow_start;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+pub use adaptive_step::AdaptiveStep;
 pub use audit::AuditRecord;
 pub use change_confirmation::ConfirmationUpdate;
 pub use drain::{Drain, Place};
@@ -155,6 +157,8 @@ pub enum Command {
         /// Replaces the node's previous report.
         addresses: BTreeSet<IpAddr>,
     },
+    /// Advance `no_quorum: adaptive` towards `strict` by one step.
+    Adapt(AdaptiveStep),
 }
 
 /// A complete desired state and its author.

@@ -51,8 +51,7 @@ pub(crate) use routed_vips::routing_loop_message;
 pub use routed_vips::{abandoned_groups, attach_changes, routing_loops};
 pub(crate) use vip::groups_by_scoped_address;
 pub use warnings::{
-    STRICT_TWO_VOTER_WARNING, advice, advice_on_change, advice_on_voters, dh_zero_weight_warning,
-    lint,
+    advice, advice_on_change, advice_on_voters, dh_zero_weight_warning, lint, strict_pair_warning,
 };
 
 use crate::model::Document;

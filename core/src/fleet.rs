@@ -1,5 +1,6 @@
 //! The fleet's members: who votes, who a peer is, and how voters reach each other.
 
+pub mod adaptive_quorum;
 pub mod address_report;
 pub mod api_addresses;
 pub mod fleet_id;
@@ -8,3 +9,5 @@ pub mod node_down;
 pub mod peer_identity;
 pub mod peer_paths;
 pub mod sole_voter;
+#[cfg(test)]
+mod test_fleet;

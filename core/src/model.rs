@@ -67,6 +67,11 @@ impl Document {
         self.vips.iter().filter(|vip| !vip.is_routed())
     }
 
+    /// Whether a VIP group that needs a holder, and is not on trial, has no address that a standby could probe.
+    pub(crate) fn has_unprobed_group(&self) -> bool {
+        self.held().any(|vip| !vip.trial && vip.probed().is_empty())
+    }
+
     /// Returns the VIP groups that all directors announce.
     pub fn routed(&self) -> impl Iterator<Item = &Vip> {
         self.vips.iter().filter(|vip| vip.is_routed())
@@ -123,10 +128,13 @@ pub enum NoQuorum {
     VrrpFallback,
     /// `VrrpFallback` while at most two directors vote, otherwise `Strict`.
     Auto,
+    /// `VrrpFallback` until the fleet has grown enough for `Strict`: see [`crate::state::State::no_quorum`].
+    Adaptive,
 }
 
 impl NoQuorum {
-    pub const ALL: [Self; 4] = [Self::Strict, Self::Sticky, Self::VrrpFallback, Self::Auto];
+    pub const ALL: [Self; 5] =
+        [Self::Strict, Self::Sticky, Self::VrrpFallback, Self::Auto, Self::Adaptive];
 
     /// Returns the keyword used in the document.
     #[must_use]
@@ -136,6 +144,7 @@ impl NoQuorum {
             Self::Sticky => "sticky",
             Self::VrrpFallback => "vrrp-fallback",
             Self::Auto => "auto",
+            Self::Adaptive => "adaptive",
         }
     }
 }

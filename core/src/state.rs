@@ -3,6 +3,7 @@
 //! *In*: committed commands, in log order. *Out*: the same state on every node, and an outcome for the proposer.
 
 mod active_alerts;
+mod adaptive_policy;
 mod apply;
 mod audit_log;
 mod change_confirmation;
@@ -42,6 +43,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+pub use adaptive_policy::{AdaptivePolicy, StrictRollout};
 pub(crate) use audit_log::AuditLog;
 
 pub(crate) use document_diff::DocumentDiff;
@@ -96,6 +98,7 @@ pub struct State {
     cluster_version: u32,
     /// Whether the fleet had NAT when it reached cluster version 11: see [`Self::ip_forward`].
     inherits_full_forwarding: bool,
+    adaptive_policy: AdaptivePolicy,
     members: Arc<BTreeMap<NodeId, Member>>,
     /// Recently removed members, oldest first.
     former_members: VecDeque<Member>,
@@ -154,6 +157,7 @@ impl Default for State {
             history: History::default(),
             cluster_version: FIRST_VERSION,
             inherits_full_forwarding: false,
+            adaptive_policy: AdaptivePolicy::default(),
             members: Arc::default(),
             former_members: VecDeque::new(),
             next_node_id: 1,
@@ -260,7 +264,7 @@ impl State {
     }
 
     /// Returns all members in ascending order of ID.
-    pub fn members(&self) -> impl DoubleEndedIterator<Item = &Member> + ExactSizeIterator {
+    pub fn members(&self) -> impl DoubleEndedIterator<Item = &Member> + ExactSizeIterator + Clone {
         self.members.values()
     }
 

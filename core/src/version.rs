@@ -37,13 +37,18 @@ impl Feature {
         Self::new(11, "added real servers that inherit no old drain or override");
     pub const REPORTED_ADDRESSES: Self =
         Self::new(11, "real servers that set themselves up for any address of their machine");
+    pub const ADAPTIVE_QUORUM: Self = Self::new(
+        11,
+        "`no_quorum: adaptive`, which survives any one failure in a fleet of any size",
+    );
 
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::NARROW_FORWARDING,
         Self::VIEWER_BY_DEFAULT,
         Self::CHECKED_NEW_SERVERS,
         Self::FRESH_SERVERS,
         Self::REPORTED_ADDRESSES,
+        Self::ADAPTIVE_QUORUM,
     ];
 
     /// # Panics

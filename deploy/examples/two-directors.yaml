@@ -1,9 +1,8 @@
-# Only two directors: losing either loses the quorum. With `auto` the survivor holds the VIP anyway, if it reaches the
-# router and no other host answers for the VIP. The risk is a split brain if the segment is partitioned with the router
-# on both sides. A third voter and `no_quorum: strict` avoid it.
+# Only two directors: losing either loses the quorum. The survivor holds the VIP anyway, if it reaches the router and no
+# other host answers for the VIP. The risk is a split brain if the segment is partitioned with the router on both sides.
+# Joining a third machine ends it.
 fleet:
   name: example
-  no_quorum: auto
 vips:
   - name: web
     addresses: [192.168.3.100]

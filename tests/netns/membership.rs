@@ -1,5 +1,6 @@
 //! Joining, leaving, and recovering from a lost quorum.
 
+mod adaptive_policy;
 mod addresses;
 mod differences;
 mod disasters;

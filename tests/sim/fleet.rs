@@ -7,8 +7,8 @@ use lvsmesh_agent::raft::storage::{Disk, FIRST_INDEX, FIRST_TERM, LogStore, Memo
 use lvsmesh_core::command::{Apply, Candidate, Command, HealthChange, SlowStartStep};
 use lvsmesh_core::fleet::membership;
 use lvsmesh_core::model::{
-    Attach, Check, CheckKind, Checksum, Coexist, Document, Fleet, NewServers, NodeId, Persistence,
-    Pool, RealServer, Role, Scheduler, Service, Sorry, Vip, Vrrp, VrrpVersion,
+    Attach, Check, CheckKind, Checksum, Coexist, Document, Fleet, NewServers, NoQuorum, NodeId,
+    Persistence, Pool, RealServer, Role, Scheduler, Service, Sorry, Vip, Vrrp, VrrpVersion,
 };
 use lvsmesh_core::state::State;
 use lvsmesh_proto::convert;
@@ -76,6 +76,17 @@ pub(crate) fn state_with_fixed_document(rng: &mut Rng, directors: usize, nodes: 
     state.apply(nodes as u64, Command::Apply(apply));
     let parts = lvsmesh_core::state::Parts { applied: FIRST_INDEX, ..state.parts() };
     State::from_parts(parts).unwrap()
+}
+
+/// Builds the state of one director under `no_quorum: adaptive`.
+pub(crate) fn adaptive_state(rng: &mut Rng) -> State {
+    let mut document = Document::clone(state_with_fixed_document(rng, 1, 1).document());
+    document.fleet.no_quorum = NoQuorum::Adaptive;
+    let mut state = State::init(FLEET_NAME, candidate(0, &[Role::Director]));
+    let (author, message) = ("operator/sim".to_owned(), String::new());
+    let apply = Apply { document, expected_revision: None, author, message, unix_ms: 0 };
+    state.apply(FIRST_INDEX, Command::Apply(apply));
+    state
 }
 
 /// Returns `state` with these VIP groups, and without services.

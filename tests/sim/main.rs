@@ -16,6 +16,7 @@
 //! [`restores`] covers pairs with clean stops and restored disks, and [`pairs`] covers every pair of faults, also with
 //! named failover sets.
 //! [`world::node_down`] covers pairs in which one or both directors declare the other down.
+//! [`world::adaptive`] covers fleets that grow under `no_quorum: adaptive`.
 //! [`false_alarms`] covers pauses and short link failures, as a client with an ARP cache sees them.
 //! [`world::holders`] covers all timing profiles, and other hosts on the segment.
 //! [`confirmations`] covers the faults that the successor confirms, and those that it must not.
@@ -38,6 +39,7 @@
 
 mod check;
 mod clients;
+mod default_policy;
 mod faults;
 mod fleet;
 mod kernel;

@@ -15,6 +15,7 @@ use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::{Engine, Input as EngineInput, Link, PreviousRun};
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::convert::{self, DecodeError};
 
 use crate::kernel::Kernel;
@@ -107,6 +108,8 @@ pub(crate) struct LastLeaseInputs {
     pub(crate) standing: Standing,
     /// The eligibility and rank that the lease thread last processed. Lags `standing` until that thread wakes up.
     pub(crate) processed_standing: Standing,
+    /// The policy, the rank and the other voting directors, in runs that derive them from the state.
+    pub(crate) no_quorum: Option<(Policy, u8, BTreeSet<NodeId>)>,
 }
 
 /// An applied log entry and its outcome, for comparison between nodes.

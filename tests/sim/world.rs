@@ -1,5 +1,6 @@
 //! The discrete-event simulation: a global true time, five machines, the network between them, and injected faults.
 
+pub(crate) mod adaptive;
 mod agent_tasks;
 mod client_requests;
 pub(crate) mod confirmations;

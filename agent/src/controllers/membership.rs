@@ -1,15 +1,17 @@
 //! On the leader: reconciles Raft's voters and learners with the fleet's members, one change at a time.
 //!
-//! A new leader first assigns a fleet ID if the state has none.
+//! A new leader first assigns a fleet ID if the state has none. The leader also makes `no_quorum: adaptive` strict.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lvsmesh_core::command::Command;
 use lvsmesh_core::error_chain::chain;
+use lvsmesh_core::fleet::adaptive_quorum;
 use lvsmesh_core::fleet::fleet_id::FleetId;
 use lvsmesh_core::fleet::membership::{self, Change, UnavailableMembers};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::state::State;
 use lvsmesh_core::version::OLDEST;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -17,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::vip_handover;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::membership::voter_shutdown_notices::Resignations;
+use crate::fleet::reports::node_status::successful_responses;
 use crate::node::identity::random_bits;
 use crate::raft::RaftStatus;
 
@@ -56,6 +59,12 @@ async fn reconcile_membership(task: &Membership) {
             }
             continue;
         }
+        if status.settled
+            && status.backed
+            && advance_adaptive_policy(&task.fleet, &state, &status).await
+        {
+            continue;
+        }
         let stopping = resignations.borrow_and_update().keys().copied().collect();
         let away = UnavailableMembers {
             silent: unreachable_members(&status, &mut unreachable_since),
@@ -77,7 +86,10 @@ async fn reconcile_membership(task: &Membership) {
                 .filter(|(id, it)| !it.done && status.settled && !status.voters.contains(id));
             demoted.map(|(_, it)| it.done = true).count() > 0
         });
-        let needs_polling = !unreachable_since.is_empty() || !away.stopping.is_empty();
+        let awaits_directors =
+            status.settled && state.adaptive_policy().rollout.is_some_and(|it| !it.is_confirmed);
+        let needs_polling =
+            !unreachable_since.is_empty() || !away.stopping.is_empty() || awaits_directors;
         tokio::select! {
             () = sleep(RETRY_DELAY), if needs_polling => {}
             changed = statuses.changed() => if changed.is_err() { return },
@@ -91,6 +103,34 @@ async fn assign_fleet_id(fleet: &FleetHandle) -> Result<(), String> {
     let id = FleetId::for_upgraded_fleet(random_bits().map_err(|error| error.to_string())?);
     fleet.raft.propose(Command::SetFleetId(id)).await.map_err(|error| chain(&error))?;
     Ok(())
+}
+
+/// Commits the next step towards `strict`. Returns whether there was one.
+async fn advance_adaptive_policy(fleet: &FleetHandle, state: &State, status: &RaftStatus) -> bool {
+    let config = status.configuration();
+    let mut applied = BTreeMap::new();
+    if adaptive_quorum::awaits_answers(state, config) {
+        let responses = fleet.query_directors().await;
+        applied.extend(successful_responses(&responses).map(|(id, it)| (id, it.applied)));
+    }
+    let Some(step) = adaptive_quorum::next_step(state, config, &applied) else { return false };
+    tracing::info!(?step, "advancing `no_quorum: adaptive` towards `strict`");
+    commit(fleet, state, Command::Adapt(step)).await;
+    true
+}
+
+/// Proposes a command that was derived from `state`, and waits until there is a newer state to decide on.
+async fn commit(fleet: &FleetHandle, state: &State, command: Command) {
+    match fleet.raft.propose(command).await {
+        Ok(_) => {
+            let mut applied = fleet.raft.state.clone();
+            drop(applied.wait_for(|it| it.state.applied() > state.applied()).await);
+        }
+        Err(error) => {
+            tracing::warn!(error = chain(&error), "cannot commit to the Raft log, retrying");
+            sleep(RETRY_DELAY).await;
+        }
+    }
 }
 
 /// Returns the members that have not responded to this leader for [`UNREACHABLE_TIMEOUT`], and updates `since`.

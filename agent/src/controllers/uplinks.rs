@@ -99,8 +99,7 @@ pub(crate) async fn probe_uplinks(
             .filter(|group| observer.other_director_reaches_gateway(group));
         connected.extend(lost.map(|group| (group.clone(), false)));
         if is_round {
-            let needed: &[Vip] =
-                if document.fleet.no_quorum == NoQuorum::Strict { &[] } else { &groups };
+            let needed: &[Vip] = if state.no_quorum() == NoQuorum::Strict { &[] } else { &groups };
             senders.receiving_groups.send_replace(reception.poll_counters(needed));
             let deaf =
                 connected.iter().filter(|(group, up)| !**up && reception.has_no_recent_rx(group));

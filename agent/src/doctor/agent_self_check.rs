@@ -11,7 +11,7 @@ use lvsmesh_core::doctor::clocks::{Drift, Offset};
 use lvsmesh_core::doctor::modules::{IPVS, needed};
 use lvsmesh_core::doctor::network::Foreign;
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, Severity};
-use lvsmesh_core::document::STRICT_TWO_VOTER_WARNING;
+use lvsmesh_core::document::strict_pair_warning;
 use lvsmesh_core::failover::director_ranking::disconnected;
 use lvsmesh_core::kernel_target::{Holdings, plan_node_holding};
 use lvsmesh_core::model::{Member, NoQuorum};
@@ -353,14 +353,10 @@ impl Doctor {
     /// Warns if this node is one of two voters with `no_quorum: strict`, so that a crash of either would be an outage.
     fn strict_pair_warning(&self, state: &State) -> Option<Finding> {
         let (status, document) = (self.fleet.raft.status.borrow(), state.document());
-        let strict =
-            document.fleet.no_quorum == NoQuorum::Strict && document.held().next().is_some();
+        let strict = state.no_quorum() == NoQuorum::Strict && document.held().next().is_some();
         (strict && status.voters.len() == 2 && status.is_voter()).then(|| {
-            Finding::warning(
-                Check::Membership,
-                STRICT_TWO_VOTER_WARNING.0,
-                STRICT_TWO_VOTER_WARNING.1,
-            )
+            let (warning, remedy) = strict_pair_warning(document);
+            Finding::warning(Check::Membership, warning, remedy)
         })
     }
 

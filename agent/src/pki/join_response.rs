@@ -1,6 +1,6 @@
 //! Builds the response that a newly admitted node needs to start.
 
-use lvsmesh_core::document::STRICT_TWO_VOTER_WARNING;
+use lvsmesh_core::document::strict_pair_warning;
 use lvsmesh_core::model::{Member, NoQuorum, NodeId};
 use lvsmesh_proto::internal::v1::{JoinResponse, LeaseKey};
 
@@ -23,8 +23,9 @@ impl Pki {
         let key = keys.into_iter().next().ok_or(CallError::NotLeader)?;
         let strict_pair = applied.members().len() == 2
             && applied.members().all(Member::is_director)
-            && applied.document().fleet.no_quorum == NoQuorum::Strict
+            && applied.no_quorum() == NoQuorum::Strict
             && applied.document().held().next().is_some();
+        let (warning, remedy) = strict_pair_warning(applied.document());
         let address = applied.member(id).map(|member| member.grpc);
         let same_address =
             applied.members().filter(|other| other.id != id && Some(other.grpc) == address);
@@ -33,7 +34,7 @@ impl Pki {
         });
         Ok(JoinResponse {
             warnings: strict_pair
-                .then(|| format!("{}; {}", STRICT_TWO_VOTER_WARNING.0, STRICT_TWO_VOTER_WARNING.1))
+                .then(|| format!("{warning}; {remedy}"))
                 .into_iter()
                 .chain(conflicts)
                 .collect(),

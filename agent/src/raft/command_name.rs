@@ -31,6 +31,7 @@ pub(super) fn command_name(command: &Command) -> &'static str {
         Command::Routes { .. } => "routes",
         Command::Finalize { .. } => "finalize-upgrade",
         Command::SetFleetId(_) => "fleet-id",
+        Command::Adapt(_) => "quorum-policy",
         Command::Merge(_) => "merge",
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::pki::lease_keys::LeaseKeys;
-use lvsmesh_core::state::{Inconsistent, MAX_FORMER_MEMBERS, State};
+use lvsmesh_core::state::{AdaptivePolicy, Inconsistent, MAX_FORMER_MEMBERS, State};
 use lvsmesh_proto::convert::{self};
 use raft::Storage as _;
 use raft::eraftpb::{ConfState, HardState, Snapshot};
@@ -341,6 +341,7 @@ fn single_node_state(
     parts.former_members.drain(..excess);
     parts.readiness.retain(|readiness| readiness.node == own_id);
     parts.join_tokens.remove_other_keys(own_id);
+    parts.adaptive_policy = AdaptivePolicy::default();
     // This node gets a new lease key, which no removed node has.
     let made_after = parts.former_members.last().map(|member| member.id);
     parts.lease_keys = LeaseKeys { made_after, ..LeaseKeys::default() };

@@ -218,7 +218,7 @@ impl Evidence<'_> {
         } else if lacks_quorum && policy(self.state, &self.raft.voters) == Policy::Strict {
             format!(
                 "{vips} have no reachable holder, because no_quorum: {} requires a majority",
-                self.state.document().fleet.no_quorum.name()
+                self.state.no_quorum().name()
             )
         } else {
             format!("{vips} have no reachable holder")

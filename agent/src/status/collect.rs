@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use lvsmesh_core::document::advice_on_voters;
 use lvsmesh_core::fleet::peer_identity::SECOND_INIT;
 use lvsmesh_core::kernel_target::ServiceView;
-use lvsmesh_core::model::{Member, NoQuorum};
+use lvsmesh_core::model::Member;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::{Severity, SyncState};
 use lvsmesh_proto::v1;
@@ -129,7 +129,8 @@ fn add_unreachable_nodes(
             let line = format!("{name} {sign}, but TCP {port} is unreachable: check the firewall");
             add(Topic::SignOfLife(name.clone()), line);
         }
-        if let Some(line) = demotion_warning(state, raft, member) {
+        let lines = [demotion_warning(state, raft, member), unconfirmed_strict_line(state, member)];
+        for line in lines.into_iter().flatten() {
             add(Topic::Node(name.clone()), line);
         }
     }
@@ -198,10 +199,20 @@ fn add_unknown_directors(problems: &mut Vec<Problem>, state: &State) {
 /// Returns a note if the document's `no_quorum` policy does not suit the current voters.
 fn unsuitable_policy(state: &State, raft: &RaftStatus) -> Option<Problem> {
     let directors = state.members().filter(|it| it.is_director() && raft.voters.contains(&it.id));
-    let line = advice_on_voters(state.document(), raft.voters.len(), directors.count())?;
-    let is_strict = state.document().fleet.no_quorum == NoQuorum::Strict;
-    let command = if is_strict { "lvsctl fleet set no_quorum=auto" } else { "lvsctl get" };
-    Some(Problem::note(command, line))
+    let (document, in_force) = (state.document(), state.no_quorum());
+    let line = advice_on_voters(document, in_force, raft.voters.len(), directors.count())?;
+    Some(Problem::note("lvsctl vip status", line))
+}
+
+/// Returns a line about an unreachable director for which `no_quorum: adaptive` waits.
+fn unconfirmed_strict_line(state: &State, member: &Member) -> Option<String> {
+    let is_pending = state.adaptive_policy().rollout.is_some_and(|it| !it.is_confirmed);
+    (is_pending && member.is_director()).then(|| {
+        format!(
+            "the fleet is changing to `strict`, but two holders are possible until {} has applied that or is removed",
+            member.name
+        )
+    })
 }
 
 /// Returns a note if a CA rotation waits for unreachable members.

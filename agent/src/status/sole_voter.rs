@@ -42,7 +42,7 @@ pub(super) fn stop_warning(state: &State, raft: &RaftStatus, member: &Member) ->
     let (name, survivor, document) =
         (&member.name, remaining_voter(state, raft, member)?, state.document());
     let gives_up_vote =
-        Policy::resolve(document.fleet.no_quorum, 2) != Policy::Vrrp && !document.vips.is_empty();
+        Policy::resolve(state.no_quorum(), 2) != Policy::Vrrp && !document.vips.is_empty();
     gives_up_vote.then(|| {
         format!(
             "{survivor} is the only voter while {name} is stopped; {}",

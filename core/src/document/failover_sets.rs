@@ -117,7 +117,7 @@ fn validate_named_sets(document: &Document, findings: &mut Findings) {
             continue;
         }
         findings.validate_name(&path, set.as_str());
-        if matches!(policy, NoQuorum::Strict | NoQuorum::Sticky) {
+        if matches!(policy, NoQuorum::Strict | NoQuorum::Sticky | NoQuorum::Adaptive) {
             findings
                 .add(
                     path,

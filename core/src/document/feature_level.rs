@@ -5,7 +5,7 @@
 
 use super::grammar::simple_fields::Settings;
 use super::{ipvs, pool, service, vip, vrrp};
-use crate::model::{Document, NewServers};
+use crate::model::{Document, NewServers, NoQuorum};
 use crate::version::{Feature, OLDEST};
 
 /// A key or command that requires a feature level above [`OLDEST`].
@@ -22,7 +22,13 @@ pub struct Need {
 /// Lists the document's keys that the previous release lacks, in order.
 #[must_use]
 pub fn needs(document: &Document) -> Vec<Need> {
-    let mut needs = object_needs(|| "fleet.ipvs".to_owned(), &ipvs::SETTINGS, &document.fleet.ipvs);
+    let mut needs =
+        Vec::from_iter((document.fleet.no_quorum == NoQuorum::Adaptive).then(|| Need {
+            path: "fleet.no_quorum".to_owned(),
+            word: NoQuorum::Adaptive.name().to_owned(),
+            level: Feature::ADAPTIVE_QUORUM.level(),
+        }));
+    needs.extend(object_needs(|| "fleet.ipvs".to_owned(), &ipvs::SETTINGS, &document.fleet.ipvs));
     for (index, group) in document.vips.iter().enumerate() {
         needs.extend(object_needs(|| format!("vips[{index}]"), &vip::SETTINGS, group));
         needs.extend(object_needs(|| format!("vips[{index}].vrrp"), &vrrp::SETTINGS, &group.vrrp));

@@ -68,41 +68,58 @@ pub(super) fn summarize_names(names: &[&str]) -> String {
     }
 }
 
-/// The warning and the remedy for a fleet of two voters under `no_quorum: strict`.
-pub const STRICT_TWO_VOTER_WARNING: (&str, &str) = (
-    "fleet.no_quorum: two voters lose quorum when one fails, and under `strict` the VIPs then go down (a clean stop is safe)",
-    "add a third voter, or add the line `no_quorum: auto` under `fleet:`, which allows two holders if the client network is partitioned",
-);
-
-/// Returns a warning if `fleet.no_quorum` does not suit the number of voters, of which `directors` are directors. Also
-/// used for status, because the voters change over time.
+/// Returns the warning and the remedy for a fleet of two voters in which `strict` is in force.
 #[must_use]
-pub fn advice_on_voters(document: &Document, voters: usize, directors: usize) -> Option<String> {
+pub fn strict_pair_warning(document: &Document) -> (&'static str, &'static str) {
+    let warning = "fleet.no_quorum: two voters lose quorum when one fails, and under `strict` the VIPs then go down \
+                   (a clean stop is safe)";
+    let remedy = if document.fleet.no_quorum == NoQuorum::Adaptive || document.has_unprobed_group()
+    {
+        "add a third voter, or run `lvsctl fleet set no_quorum=auto`, which allows two holders if the client network \
+         is partitioned, or if adverts for an unprobed VIP group are lost"
+    } else {
+        "add a third voter, or run `lvsctl fleet set no_quorum=adaptive`, which allows a pair two holders if the \
+         client network is partitioned"
+    };
+    (warning, remedy)
+}
+
+/// Returns a warning if the policy does not suit the number of voters, of which `directors` are directors. `in_force`
+/// is the document's policy with `adaptive` resolved. Also used for status, because the voters change over time.
+#[must_use]
+pub fn advice_on_voters(
+    document: &Document,
+    in_force: NoQuorum,
+    voters: usize,
+    directors: usize,
+) -> Option<String> {
     document.held().next()?;
+    if in_force == NoQuorum::Strict && voters == 2 {
+        let (warning, remedy) = strict_pair_warning(document);
+        return Some(format!("{warning}; {remedy}"));
+    }
     match (document.fleet.no_quorum, voters, directors) {
-        (NoQuorum::Strict, 2, _) => {
-            let (warning, remedy) = STRICT_TWO_VOTER_WARNING;
-            Some(format!("{warning}; {remedy}"))
-        }
         (NoQuorum::Strict, 3.., 1) => Some(
             "fleet.no_quorum: under `strict` the VIPs go down if both voting real servers stop, although no other \
-             director could take them; add the line `no_quorum: auto` under `fleet:`"
+             director could take them; run `lvsctl fleet set no_quorum=adaptive`"
                 .to_owned(),
         ),
         // With more directors, `auto` behaves like `strict`. Named sets rule out `strict`.
         (NoQuorum::Auto, 3.., 2) if document.named_sets().next().is_none() => Some(format!(
-            "fleet.no_quorum: {voters} voters keep a quorum when one fails, so `strict` could rule out a split brain; \
-             the VIPs would then be down while no two of them run and reach each other"
+            "fleet.no_quorum: {voters} voters keep a quorum when one fails, so `lvsctl fleet set no_quorum=adaptive` \
+             would rule out a split brain; the VIPs would then be down while no two of them run and reach each other"
         )),
-        (NoQuorum::Strict | NoQuorum::Sticky | NoQuorum::VrrpFallback | NoQuorum::Auto, ..) => None,
+        _ => None,
     }
 }
 
 /// Warns about the risks of a policy that lets a node hold the VIPs without a quorum.
 fn no_quorum_warnings(document: &Document) -> Vec<String> {
     let policy = document.fleet.no_quorum;
-    // `auto` is the advice for a pair. Whether it suits another fleet depends on the voters: see `advice_on_voters`.
-    if matches!(policy, NoQuorum::Strict | NoQuorum::Auto) || document.held().next().is_none() {
+    // Whether the other policies suit a fleet depends on the voters: see `advice_on_voters`.
+    if !matches!(policy, NoQuorum::Sticky | NoQuorum::VrrpFallback)
+        || document.held().next().is_none()
+    {
         return vec![];
     }
     let without_arbiters = document.held().filter(|vip| vip.arbiters.is_empty());
@@ -460,25 +477,29 @@ mod tests {
         let cases = [
             // policy                voters  directors  recommendation
             (NoQuorum::Strict,       1,      1,         None),
-            (NoQuorum::Strict,       2,      2,         Some("add the line `no_quorum: auto`")),
-            (NoQuorum::Strict,       3,      1,         Some("add the line `no_quorum: auto`")),
+            (NoQuorum::Strict,       2,      2,         Some("no_quorum=adaptive")),
+            (NoQuorum::Strict,       3,      1,         Some("no_quorum=adaptive")),
             (NoQuorum::Auto,         3,      1,         None),
             (NoQuorum::Strict,       3,      2,         None),
             (NoQuorum::Auto,         2,      2,         None),
             (NoQuorum::Auto,         3,      2,         Some("the VIPs would then be down")),
             (NoQuorum::Auto,         3,      3,         None),
             (NoQuorum::VrrpFallback, 3,      2,         None),
+            (NoQuorum::Adaptive,     2,      2,         None),
+            (NoQuorum::Adaptive,     3,      1,         None),
         ];
         for (policy, voters, directors, expected) in cases {
             document.fleet.no_quorum = policy;
-            let line = advice_on_voters(&document, voters, directors);
+            let line = advice_on_voters(&document, policy, voters, directors);
             let is_expected = match expected {
                 None => line.is_none(),
                 Some(part) => line.as_ref().is_some_and(|line| line.contains(part)),
             };
             assert!(is_expected, "{policy:?} {voters} {directors}: {line:?}");
         }
-        assert_eq!(advice_on_voters(&Document::default(), 2, 2), None);
+        let adaptive_but_strict = advice_on_voters(&document, NoQuorum::Strict, 2, 2);
+        assert!(adaptive_but_strict.unwrap().contains("no_quorum=auto"));
+        assert_eq!(advice_on_voters(&Document::default(), NoQuorum::Strict, 2, 2), None);
     }
 
     #[test]

@@ -106,10 +106,10 @@ pub struct Move {
     pub deficit: Deficit,
 }
 
-/// Returns the fleet's `no_quorum` policy, with `auto` resolved.
+/// Returns the fleet's `no_quorum` policy, with `auto` and `adaptive` resolved.
 #[must_use]
 pub fn policy(state: &State, voters: &BTreeSet<NodeId>) -> Policy {
-    Policy::resolve(state.document().fleet.no_quorum, voting_directors(state, voters).count())
+    Policy::resolve(state.no_quorum(), voting_directors(state, voters).count())
 }
 
 /// Returns whether an operator has drained director `id`, to keep the VIP groups that need a holder off it.

@@ -40,6 +40,7 @@ impl State {
         if self.revision() != revision {
             self.routes.retain_routed_groups(self.history.document());
         }
+        self.update_strict_rollout();
         self.update_pool_quorums(&affected_pools);
         self.commit_entry_events(
             if had_events { affected_pools } else { AffectedPools::All },
@@ -208,6 +209,10 @@ impl State {
             }
             Command::SetFleetId(id) => {
                 self.fleet_id.get_or_insert(id);
+                Outcome::Noted
+            }
+            Command::Adapt(step) => {
+                self.advance_adaptive_policy(step);
                 Outcome::Noted
             }
             Command::Merge(merge) => {

@@ -251,6 +251,7 @@ impl AffectedPools {
             | Command::RevokeOperator { .. }
             | Command::Finalize { .. }
             | Command::SetFleetId(_)
+            | Command::Adapt(_)
             | Command::Routes { .. }
             | Command::DrainDirector { .. }
             | Command::Observed(_) => Self::None,

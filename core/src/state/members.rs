@@ -99,6 +99,7 @@ impl State {
         }
         let member = Member { addresses: self.machine_addresses(&member), ..member };
         self.remove_member(member.id);
+        self.adapt_policy_to_removal();
         self.routes.drains.remove(&name);
         if vacates {
             self.vacate_addresses(&member);

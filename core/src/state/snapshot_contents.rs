@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use super::adaptive_policy::AdaptivePolicy;
 use super::audit_log::AuditLog;
 use super::event_log::Events;
 use super::history::History;
@@ -33,6 +34,7 @@ pub struct Parts {
     pub version: u32,
     /// Whether the fleet had NAT when it reached cluster version 11.
     pub inherits_full_forwarding: bool,
+    pub adaptive_policy: AdaptivePolicy,
     /// Current members, in ascending order of ID.
     pub members: Vec<Member>,
     /// Removed members, oldest first; at most [`MAX_FORMER_MEMBERS`](super::MAX_FORMER_MEMBERS).

@@ -66,12 +66,14 @@ pub enum Policy {
 impl Policy {
     /// Resolves `policy` for a fleet with `directors` voting directors. With one or two, `auto` is [`Self::Vrrp`],
     /// because keepalived users expect the last director to keep serving. With more, a majority of directors decides.
+    ///
+    /// `adaptive` gets its initial meaning. In a running fleet, pass [`crate::state::State::no_quorum`].
     #[must_use]
     pub const fn resolve(policy: NoQuorum, directors: usize) -> Self {
         match policy {
             NoQuorum::Strict => Self::Strict,
             NoQuorum::Sticky => Self::Sticky,
-            NoQuorum::VrrpFallback => Self::Vrrp,
+            NoQuorum::VrrpFallback | NoQuorum::Adaptive => Self::Vrrp,
             NoQuorum::Auto => {
                 if directors <= 2 {
                     Self::Vrrp

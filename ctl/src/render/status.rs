@@ -47,8 +47,12 @@ fn fleet_header(status: &StatusResponse) -> String {
         (false, "") => "none, no quorum".to_owned(),
         (false, leader) => format!("{leader}, no quorum"),
     };
+    let policy = match status.adaptive_policy.as_str() {
+        "" => String::new(),
+        name => format!("policy    {name}\n"),
+    };
     format!(
-        "fleet     {}\nleader    {leader}\nrevision  {}\nseen by   {}\n",
+        "fleet     {}\nleader    {leader}\n{policy}revision  {}\nseen by   {}\n",
         or_dash(&status.fleet),
         status.revision,
         or_dash(&status.answered_by),

@@ -366,6 +366,7 @@ impl Control for MockAgent {
                 pools: vec!["web".into()],
                 keeps_traffic: false,
                 still_announced: Default::default(),
+                ends_strict: false,
             },
         )
         .await

@@ -1,5 +1,6 @@
 //! Encoding and decoding of Raft log entries and snapshots.
 
+mod adaptive_policy;
 mod address_report;
 mod change_confirmation;
 mod common_types;

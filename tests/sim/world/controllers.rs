@@ -98,11 +98,16 @@ impl World {
     fn fleet_view(&self, node: usize, nodes: BTreeMap<NodeId, NodeView>) -> FleetView {
         let applied = &self.machines[node].agent.as_ref().expect("it runs").state;
         let state = self.named_sets.as_ref().map_or(applied, NamedSets::state);
+        let view = FleetView::new(state, &self.raft_status(node).voters, nodes);
         FleetView {
             groups: (0..NETWORK_COUNT).map(|network| network.to_string()).collect(),
-            policy: self.liveness_state().site.policy,
+            policy: if self.segments.follows_state {
+                view.policy
+            } else {
+                self.liveness_state().site.policy
+            },
             preemptive: !self.is_rule_disabled(DisabledRule::Preemption),
-            ..FleetView::new(state, &self.raft_status(node).voters, nodes)
+            ..view
         }
     }
 

@@ -99,7 +99,9 @@ impl World {
             node,
             Input::MemberAddresses(directors.map(fleet::node_address).collect()),
         );
-        self.queue_engine_input(node, Input::NoQuorumPolicy { policy, rank, other_directors });
+        if !self.segments.follows_state {
+            self.queue_engine_input(node, Input::NoQuorumPolicy { policy, rank, other_directors });
+        }
     }
 
     /// Passes the changed groups and the other programs' addresses to the engine. It is repeated every second, like

@@ -57,22 +57,23 @@ impl World {
         Ok(())
     }
 
+    pub(super) fn next_membership_change(&self, leader: usize) -> Option<Change> {
+        let agent = self.machines[leader].agent.as_ref().expect("it leads");
+        let away = self.liveness_state.as_ref().map(|it| it.away.clone()).unwrap_or_default();
+        membership::next_change(agent.state.members(), agent.raft.view().configuration(), &away)
+    }
+
     /// Lets each leader make the next change that aligns Raft's configuration with the fleet's members.
     pub(super) fn step_membership(&mut self) {
         for node in self.leaders() {
+            if self.segments.follows_state && self.step_adaptive_policy(node) {
+                continue;
+            }
             let local = self.machines[node].clock.local_time(self.now);
             let agent = self.machines[node].agent.as_ref().expect("it leads");
             let (view, confirmed) =
                 (agent.raft.view(), agent.engine.lease().status(local).confirmed);
-            let change = membership::next_change(
-                agent.state.members(),
-                view.configuration(),
-                self.liveness_state
-                    .as_ref()
-                    .map_or(&membership::UnavailableMembers::default(), |liveness_state| {
-                        &liveness_state.away
-                    }),
-            );
+            let change = self.next_membership_change(node);
             if let Some(change) = change.filter(|_| confirmed && view.settled) {
                 self.trace_event(node, || format!("{change:?}"));
                 self.last_request_id += 1;

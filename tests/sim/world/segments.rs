@@ -33,6 +33,8 @@ pub(super) struct Segments {
     /// The number of directors, which have the lowest node indices.
     pub(super) directors: usize,
     pub(super) policy: Policy,
+    /// Whether each node follows the policy of its own replicated state instead.
+    pub(super) follows_state: bool,
     pub(super) has_gateway: bool,
     pub(super) host: Option<Host>,
     pub(super) host_generation: u64,

@@ -310,6 +310,9 @@ impl World {
                 | NodeEffect::Refused { .. } => {}
             }
         }
+        if self.segments.follows_state {
+            self.follow_policy(node);
+        }
         let is_snapshot_due = |machine: &Machine| {
             let agent = machine.agent.as_ref();
             agent.is_some_and(|agent| agent.entries_since_snapshot >= ENTRIES_PER_SNAPSHOT)

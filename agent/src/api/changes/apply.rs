@@ -373,7 +373,12 @@ fn change_warnings(state: &State, document: &Document) -> Vec<String> {
         &voting,
     ));
     let voters = lvsmesh_core::fleet::membership::voters(state.members());
-    warnings.extend(document::advice_on_voters(document, voters.len(), voting.len()));
+    warnings.extend(document::advice_on_voters(
+        document,
+        state.no_quorum_with(document),
+        voters.len(),
+        voting.len(),
+    ));
     warnings
 }
 

@@ -11,6 +11,7 @@ use lvsmesh_core::change::preview::{
 };
 use lvsmesh_core::command::{Amend, Apply, Command};
 use lvsmesh_core::document::feature_level::highest_need;
+use lvsmesh_core::fleet::adaptive_quorum::weakened_policy;
 use lvsmesh_core::model::{Document, DocumentDelta, Member};
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;
@@ -245,6 +246,8 @@ impl Change<'_> {
         let confirms = state.revision_confirmed_by(&document).unwrap_or_default();
         let level = highest_need(&document).map(|need| need.level);
         let raised_cluster_version = level.filter(|it| *it > state.cluster_version());
+        let voters = fleet.raft.status.borrow().voters.clone();
+        let weakened = weakened_policy(state, &voters, &document);
         let uncompared =
             document_jobs::uncompared_secrets_warning(context.role, state, &document).await;
         let document = Arc::unwrap_or_clone(document);
@@ -263,6 +266,7 @@ impl Change<'_> {
             warnings: Vec::from_iter(uncompared),
             covers_all_keys: true,
             confirms,
+            weakened_policy: weakened.map(|it| it.name().to_owned()).unwrap_or_default(),
             raised_cluster_version: raised_cluster_version.unwrap_or_default(),
             tried: try_with.map(|_| v1::TryReport::default()),
             ..v1::PlanResponse::default()
@@ -279,7 +283,6 @@ impl Change<'_> {
             unix_ms: 0,
         };
         let command = Command::Amend(amend);
-        let voters = fleet.raft.status.borrow().voters.clone();
         let mut directors = live_directors(state, &voters, reports);
         preview_details::collect(fleet, state, &needed, &mut directors).await;
         let project = {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use lvsmesh_core::command::{Command, Outcome};
 use lvsmesh_core::failover::SetOutage;
 use lvsmesh_core::failover::{FleetView, Hold, Loss, Outage};
-use lvsmesh_core::model::{Member, NodeId, Pool};
+use lvsmesh_core::model::{Member, NoQuorum, NodeId, Pool};
 use lvsmesh_core::routed_vips::is_last;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
@@ -56,6 +56,7 @@ pub(crate) async fn remove_node(
                 prepare_removal(handover, &name, &context).await?;
                 let pools = pools_listing_node(&handover.fleet.applied_state(), &name);
                 let still_announced = groups_still_announced(&handover.fleet, &name).await;
+                let policy_before = handover.fleet.applied_state().no_quorum();
                 let command = Command::Remove { name: name.clone(), vacates: true };
                 let description = format!("node remove {name}");
                 let outcome =
@@ -65,7 +66,10 @@ pub(crate) async fn remove_node(
                 };
                 tracing::info!(%name, %id, author = context.author, "node removed");
                 wait_for_raft_removal(&handover.fleet, id, context.deadline).await?;
+                let policy = handover.fleet.applied_state().no_quorum();
                 Ok(v1::RemoveNodeResponse {
+                    ends_strict: (policy_before, policy)
+                        == (NoQuorum::Strict, NoQuorum::VrrpFallback),
                     id: id.0,
                     pools,
                     keeps_traffic: false,

@@ -21,8 +21,7 @@ impl FleetHandle {
         let other =
             status.voters.iter().find(|id| **id != status.id).and_then(|id| state.member(*id));
         let Some(other) = other.filter(|other| other.is_director()) else { return false };
-        let uses_vrrp_fallback =
-            Policy::resolve(state.document().fleet.no_quorum, 2) == Policy::Vrrp;
+        let uses_vrrp_fallback = Policy::resolve(state.no_quorum(), 2) == Policy::Vrrp;
         if status.voters.len() != 2
             || !status.is_voter()
             || uses_vrrp_fallback

@@ -136,11 +136,15 @@ impl<'a> FailureImpact<'a> {
     }
 
     /// Counts the nodes whose failure would take VIPs down. That includes what is left of a pair, which its policy
-    /// shows. `auto` is also the advice for one director with two voting real servers, which must cause no alert.
+    /// or its former members show. One director with two voting real servers must cause no alert.
     pub(crate) fn count_single_points(&self) -> usize {
-        let is_half_of_pair = self.state.document().fleet.no_quorum == NoQuorum::Auto
-            && self.state.members().len() < 3
-            && only_director(self.state).is_some();
+        let had_partner = match self.state.document().fleet.no_quorum {
+            NoQuorum::Auto => true,
+            NoQuorum::Adaptive => self.state.former_members().any(Member::is_director),
+            NoQuorum::Strict | NoQuorum::Sticky | NoQuorum::VrrpFallback => false,
+        };
+        let is_half_of_pair =
+            had_partner && self.state.members().len() < 3 && only_director(self.state).is_some();
         usize::from(is_half_of_pair)
             + self.single_points_of_failure().values().map(Vec::len).sum::<usize>()
     }

@@ -226,7 +226,11 @@ fn warnings_depend_on_which_groups_share_a_set() {
     let with_failback =
         two_sets(&[opposite(), vec![("fleet.failback", tree!("immediate"))]].concat());
     assert!(!advice(&with_failback).concat().contains("fleet.failback"));
-    assert_eq!(advice_on_voters(&with_failback, 3, 2), None, "`strict` would be rejected");
+    assert_eq!(
+        advice_on_voters(&with_failback, with_failback.fleet.no_quorum, 3, 2),
+        None,
+        "`strict` would be rejected"
+    );
 }
 
 #[test]

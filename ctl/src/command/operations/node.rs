@@ -1,5 +1,6 @@
 //! `lvsctl node`.
 
+use lvsmesh_core::fleet::adaptive_quorum::suffices_for_strict;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
@@ -174,9 +175,16 @@ async fn remove_node(
     if !yes {
         let status = fetch_status(client).await?;
         find_node(&status, &name)?;
+        let mut details =
+            vec!["it would no longer vote, hold VIPs, or get traffic as a real server".to_owned()];
+        let others = status.nodes.iter().filter(|node| node.name != name);
+        let directors = others.clone().filter(|node| node.is_director()).count();
+        if status.adaptive_policy == "strict" && !suffices_for_strict(others.count(), directors) {
+            details.push("too few nodes would remain for `strict` to survive a failure".to_owned());
+        }
         consent::require(
             &format!("this would permanently remove node `{name}` from fleet `{}`", status.fleet),
-            &["it would no longer vote, hold VIPs, or get traffic as a real server".to_owned()],
+            &details,
         )?;
     }
     let request = v1::RemoveNodeRequest { name: name.clone() };
@@ -204,8 +212,16 @@ async fn remove_node(
                 groups.join(", ")
             ),
         };
+        let policy_warning = match response.ends_strict {
+            true => {
+                "warning: `no_quorum: adaptive` means `vrrp-fallback` again, so a split network can have two \
+                     holders until two directors and a third node vote\n"
+            }
+            false => "",
+        };
         format!(
-            "node `{name}` (id {}) was removed; run `lvs-agent leave` on it to clean up its kernel state\n{route_warning}{pools_note}",
+            "node `{name}` (id {}) was removed; run `lvs-agent leave` on it to clean up its kernel state\n\
+             {policy_warning}{route_warning}{pools_note}",
             response.id
         )
     })?;

@@ -41,6 +41,7 @@ fn set_verdict(service: &mut ServiceStatus, reason: &Why) {
 
 fn healthy_status() -> StatusResponse {
     StatusResponse {
+        adaptive_policy: String::new(),
         fleet: "blue".into(),
         leader: "lvs-1".into(),
         quorum: true,

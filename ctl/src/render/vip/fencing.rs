@@ -113,7 +113,8 @@ pub(super) fn resolve_no_quorum_policy(
     let is_voting_director =
         |node: &&NodeStatus| node.raft_role() == Some(RaftRole::Voter) && node.is_director();
     let directors = status.nodes.iter().filter(is_voting_director).count();
-    (Policy::resolve(policy, directors), directors)
+    let is_strict = policy == NoQuorum::Adaptive && status.adaptive_policy == Policy::Strict.name();
+    (if is_strict { Policy::Strict } else { Policy::resolve(policy, directors) }, directors)
 }
 
 /// Describes how soon an unresponsive holder is replaced. Returns `None` if the holder has no lease, or its agent does
@@ -144,6 +145,7 @@ pub(super) fn describe_no_quorum(policy: NoQuorum, status: &StatusResponse) -> V
         (NoQuorum::Auto, resolved) => {
             format!("auto: `{}`, because {directors} directors are Raft voters", resolved.name())
         }
+        (NoQuorum::Adaptive, resolved) => format!("adaptive: `{}`", resolved.name()),
         (NoQuorum::Strict | NoQuorum::Sticky | NoQuorum::VrrpFallback, resolved) => {
             format!("{}:", resolved.name())
         }

@@ -103,6 +103,12 @@ fn no_quorum_guarantees_depend_on_policy_and_director_count() {
     status.nodes.push(director);
     let auto = describe_no_quorum(NoQuorum::Auto, &status);
     assert_eq!(auto, ["auto: `strict`, because 3 directors are Raft voters", "the VIPs go down"]);
+    assert_eq!(describe_no_quorum(NoQuorum::Adaptive, &status)[0], "adaptive: `vrrp-fallback`");
+    status.adaptive_policy = "strict".into();
+    assert_eq!(
+        describe_no_quorum(NoQuorum::Adaptive, &status),
+        ["adaptive: `strict`", "the VIPs go down"]
+    );
     assert!(describe_no_quorum(NoQuorum::Sticky, &status)[2].contains("no other director takes"));
     let partition = |policy| describe_split_brain(Attach::Responder, false, policy)[0];
     assert!(partition(Policy::Strict).starts_with("partition, "));

@@ -17,6 +17,7 @@ impl From<&Fleet> for v1::Fleet {
             NoQuorum::Sticky => v1::NoQuorum::Sticky,
             NoQuorum::VrrpFallback => v1::NoQuorum::VrrpFallback,
             NoQuorum::Auto => v1::NoQuorum::Auto,
+            NoQuorum::Adaptive => v1::NoQuorum::Adaptive,
         };
         let failback = match fleet.failback {
             Failback::Never => v1::Failback::Never,

@@ -7,7 +7,7 @@ use prost::Message as _;
 
 use super::common_types::{EXPECTED_FLEET_ID, decode_all, parse_field};
 use super::error::{DecodeError, check_feature_level};
-use super::{change_confirmation, document_delta, drain, operators, overrides};
+use super::{adaptive_policy, change_confirmation, document_delta, drain, operators, overrides};
 use crate::convert::document;
 use crate::internal::v1 as internal;
 
@@ -129,6 +129,7 @@ fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
         Command::Observed(facts) => {
             Wire::Observed(internal::Facts { facts: facts.iter().map(Into::into).collect() })
         }
+        Command::Adapt(step) => Wire::Adapt(adaptive_policy::encode_step(*step)),
         Command::Finalize { level } => Wire::Finalize(*level),
         Command::SetFleetId(id) => Wire::FleetId(id.to_string()),
         Command::Merge(Merge { journal, changes }) => {
@@ -245,6 +246,7 @@ fn decode_command(
             unix_ms: wire.unix_ms,
         },
         Wire::RevokeToken(id) => Command::RevokeToken { id },
+        Wire::Adapt(wire) => Command::Adapt(adaptive_policy::decode_step(wire)?),
         Wire::Finalize(level) => {
             check_feature_level(level).map(|()| Command::Finalize { level })?
         }

@@ -13,8 +13,8 @@ use prost::Message as _;
 use super::common_types::{EXPECTED_ADDRESS, EXPECTED_FLEET_ID, decode_all, parse_field};
 use super::error::{DecodeError, check_feature_level};
 use super::{
-    change_confirmation, document_delta, drain, events, key_rotation, operators, overrides,
-    recent_changes, route_reports, tokens,
+    adaptive_policy, change_confirmation, document_delta, drain, events, key_rotation, operators,
+    overrides, recent_changes, route_reports, tokens,
 };
 use crate::convert::document;
 use crate::convert::stored::{cluster_version, full_history};
@@ -74,6 +74,7 @@ pub(super) fn snapshot_without_history(parts: Parts) -> internal::Snapshot {
         amended,
         cluster_version,
         inherits_full_forwarding: parts.inherits_full_forwarding,
+        adaptive_policy: adaptive_policy::to_snapshot(parts.adaptive_policy),
         drains: parts.drains.iter().map(drain::to_snapshot).collect(),
         overrides: parts.overrides.iter().map(overrides::to_snapshot).collect(),
         pools_below_quorum: parts.pools_below_quorum,
@@ -168,6 +169,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
         routes: route_reports::from_snapshot(snapshot.routes, snapshot.drained_directors)?,
         version,
         inherits_full_forwarding: snapshot.inherits_full_forwarding,
+        adaptive_policy: adaptive_policy::from_snapshot(snapshot.adaptive_policy),
         members: decode_all(snapshot.members, TryInto::try_into)?,
         former_members: decode_all(snapshot.former_members, TryInto::try_into)?,
         next_id: snapshot.next_id,

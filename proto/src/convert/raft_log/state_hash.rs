@@ -28,6 +28,7 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
         amended,
         cluster_version,
         inherits_full_forwarding,
+        adaptive_policy,
         pending_change,
         members,
         former_members,
@@ -73,7 +74,17 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
             Snapshot { amended, cluster_version, inherits_full_forwarding, fleet_id, ..empty() },
         ),
         ("revision", Snapshot { fleet, revision, pending_change, ..empty() }),
-        ("members", Snapshot { members, former_members, next_id, reported_addresses, ..empty() }),
+        (
+            "members",
+            Snapshot {
+                members,
+                former_members,
+                next_id,
+                reported_addresses,
+                adaptive_policy,
+                ..empty()
+            },
+        ),
         ("removed real servers", Snapshot { removed_addresses, ..empty() }),
         ("readiness", Snapshot { readiness, ..empty() }),
         (

@@ -104,6 +104,14 @@ impl ChangeRequest {
                 add(action, vec![remedy.to_owned()]);
             }
         }
+        if !plan.weakened_policy.is_empty() {
+            let policy = &plan.weakened_policy;
+            let details = vec![
+                "a split network could then have two holders".to_owned(),
+                format!("to keep the policy, write `no_quorum: {policy}` under `fleet:`"),
+            ];
+            add(format!("weaken `no_quorum` from `{policy}` to `vrrp-fallback`"), details);
+        }
         if plan.raised_cluster_version > 0 {
             let level = plan.raised_cluster_version;
             let mut details = vec![

@@ -332,6 +332,12 @@ fn fleet_commands() -> Vec<BoxedStrategy<Command>> {
             .boxed(),
         Just(Command::RevokeOperator { which: "ada".into() }).boxed(),
         Just(Command::Finalize { level: LEVEL }).boxed(),
+        (0..3_usize, 1..20_u64)
+            .prop_map(|(kind, since)| {
+                use lvsmesh_core::command::AdaptiveStep::{Barrier, Commit, Confirm};
+                Command::Adapt([Commit, Barrier { since }, Confirm { since }][kind])
+            })
+            .boxed(),
     ]
 }
 
@@ -384,6 +390,7 @@ const fn command_kind_index(command: &Command) -> usize {
         Command::Merge(_) => 28,
         Command::Suspect(_) => 29,
         Command::Addresses { .. } => 30,
+        Command::Adapt(_) => 31,
         Command::Finalize { .. } => COMMAND_KINDS - 1,
     }
 }
