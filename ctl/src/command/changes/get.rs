@@ -2,7 +2,8 @@
 
 use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document::{self, Draft, Value};
-use lvsmesh_core::model::Document;
+use lvsmesh_core::model::{Document, NoQuorum};
+use lvsmesh_core::version::Feature;
 use lvsmesh_proto::v1;
 
 use crate::client::Client;
@@ -170,9 +171,17 @@ async fn decode_response(
 async fn empty_document(client: &Client) -> Result<Document, Failure> {
     let status = client
         .call(v1::StatusRequest::default(), async |control, request| control.status(request).await);
+    Ok(first_document(status.await?))
+}
+
+/// Returns the document that the first change of a fleet starts from.
+fn first_document(status: v1::StatusResponse) -> Document {
     let mut document = Document::default();
-    document.fleet.name = status.await?.fleet;
-    Ok(document)
+    if status.cluster_version >= Feature::ADAPTIVE_QUORUM.level() {
+        document.fleet.no_quorum = NoQuorum::Adaptive;
+    }
+    document.fleet.name = status.fleet;
+    document
 }
 
 fn decode_document(revision: u64, document: Option<v1::Document>) -> Result<Document, Failure> {

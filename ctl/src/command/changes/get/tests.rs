@@ -87,3 +87,11 @@ fn get_prints_only_the_selected_section_or_object() {
     let unknown = print(Part::Pools, Some("wbe")).unwrap_err();
     assert_eq!((unknown.exit_code, &*unknown.message), (Exit::NotFound, "pools has no `wbe`"));
 }
+
+#[test]
+fn first_document_is_adaptive_if_the_cluster_version_allows_it() {
+    for (cluster_version, policy) in [(10, NoQuorum::Strict), (11, NoQuorum::Adaptive)] {
+        let status = v1::StatusResponse { cluster_version, ..v1::StatusResponse::default() };
+        assert_eq!(first_document(status).fleet.no_quorum, policy);
+    }
+}

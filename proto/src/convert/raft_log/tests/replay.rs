@@ -395,7 +395,7 @@ const fn command_kind_index(command: &Command) -> usize {
     }
 }
 
-const COMMAND_KINDS: usize = 32;
+const COMMAND_KINDS: usize = 33;
 
 fn three_node_fleet(version: u32) -> State {
     let mut state = State::init("blue", sample_node(1));
