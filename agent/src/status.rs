@@ -96,6 +96,7 @@ fn fleet_status_at(
         may_declare_down: raft.survivor().obstacle(member.id).is_none()
             && responses.get(&member.id).is_none_or(Result::is_err)
             && sign_of_life(member.id).is_none(),
+        declared_down: state.down_directors().contains(&member.id),
         stop_outage: Some(
             expired_certificates::restart_obstacle(state, raft, responses, member.id)
                 .or_else(|| impact.outage_reason(member.id, Loss::Stop))

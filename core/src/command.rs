@@ -159,6 +159,8 @@ pub enum Command {
     },
     /// Advance `no_quorum: adaptive` towards `strict` by one step.
     Adapt(AdaptiveStep),
+    /// Declare a director down, so that another node gets its vote, or end that declaration.
+    SetDown { node: NodeId, is_down: bool },
 }
 
 /// A complete desired state and its author.

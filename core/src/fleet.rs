@@ -11,3 +11,4 @@ pub mod peer_paths;
 pub mod sole_voter;
 #[cfg(test)]
 mod test_fleet;
+pub mod vote_swap;

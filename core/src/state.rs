@@ -105,6 +105,8 @@ pub struct State {
     next_node_id: u64,
     /// The further addresses that current members have reported. No set is empty.
     reported_addresses: Arc<BTreeMap<NodeId, BTreeSet<IpAddr>>>,
+    /// The directors that an admin has declared down, until they vote again.
+    down_directors: BTreeSet<NodeId>,
     /// Latest readiness report of each current member.
     readiness: ReadinessReports,
     /// Health check failures by pool and real server. Only for current real servers of pools with a health check.
@@ -162,6 +164,7 @@ impl Default for State {
             former_members: VecDeque::new(),
             next_node_id: 1,
             reported_addresses: Arc::default(),
+            down_directors: BTreeSet::new(),
             readiness: ReadinessReports::default(),
             health_faults: BTreeMap::new(),
             suspects: BTreeMap::new(),

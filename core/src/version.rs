@@ -41,14 +41,16 @@ impl Feature {
         11,
         "`no_quorum: adaptive`, which survives any one failure in a fleet of any size",
     );
+    pub const VOTE_SWAP: Self = Self::new(11, "`lvsctl node down` with more than two voters");
 
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::NARROW_FORWARDING,
         Self::VIEWER_BY_DEFAULT,
         Self::CHECKED_NEW_SERVERS,
         Self::FRESH_SERVERS,
         Self::REPORTED_ADDRESSES,
         Self::ADAPTIVE_QUORUM,
+        Self::VOTE_SWAP,
     ];
 
     /// # Panics

@@ -38,3 +38,12 @@ fn two_directors_never_answer_once_strict_is_reported() {
         assert!(outcomes.iter().any(|it| it.had_lagging_director), "no director missed `strict`");
     }
 }
+
+#[test]
+fn swapped_vote_survives_another_crash_and_returns_after_the_other_director_has_died() {
+    let (seeds, trace) = selected_seeds();
+    for seed in seeds.take(20) {
+        adaptive::repair_a_director(RunConfig { trace, ..default_config(seed) })
+            .unwrap_or_else(|violation| panic!("LVSMESH_SEED={seed}: {violation}"));
+    }
+}

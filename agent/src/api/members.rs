@@ -7,3 +7,4 @@ pub(crate) mod real_server_readiness;
 pub(crate) mod rejoin;
 pub(crate) mod remove_node;
 pub(crate) mod upgrade;
+mod vote_swap;

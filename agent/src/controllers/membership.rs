@@ -10,6 +10,7 @@ use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::fleet::adaptive_quorum;
 use lvsmesh_core::fleet::fleet_id::FleetId;
 use lvsmesh_core::fleet::membership::{self, Change, UnavailableMembers};
+use lvsmesh_core::fleet::vote_swap;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::OLDEST;
@@ -65,10 +66,16 @@ async fn reconcile_membership(task: &Membership) {
         {
             continue;
         }
+        let returned = vote_swap::returned_director(&state, status.configuration());
+        if let Some(node) = returned.filter(|_| status.settled && status.backed) {
+            commit(&task.fleet, &state, Command::SetDown { node, is_down: false }).await;
+            continue;
+        }
         let stopping = resignations.borrow_and_update().keys().copied().collect();
         let away = UnavailableMembers {
             silent: unreachable_members(&status, &mut unreachable_since),
             stopping,
+            down: state.down_directors().clone(),
         };
         // A new leader may have an outdated configuration until it has committed an entry.
         let pending_change = status

@@ -341,6 +341,7 @@ fn single_node_state(
     parts.former_members.drain(..excess);
     parts.readiness.retain(|readiness| readiness.node == own_id);
     parts.join_tokens.remove_other_keys(own_id);
+    parts.down_directors.clear();
     parts.adaptive_policy = AdaptivePolicy::default();
     // This node gets a new lease key, which no removed node has.
     let made_after = parts.former_members.last().map(|member| member.id);

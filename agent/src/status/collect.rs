@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use lvsmesh_core::document::advice_on_voters;
+use lvsmesh_core::failover::directors_for_policy;
+use lvsmesh_core::fleet::membership::MAX_VOTING_DIRECTORS;
 use lvsmesh_core::fleet::peer_identity::SECOND_INIT;
+use lvsmesh_core::fleet::vote_swap;
 use lvsmesh_core::kernel_target::ServiceView;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::state::State;
@@ -129,7 +132,11 @@ fn add_unreachable_nodes(
             let line = format!("{name} {sign}, but TCP {port} is unreachable: check the firewall");
             add(Topic::SignOfLife(name.clone()), line);
         }
-        let lines = [demotion_warning(state, raft, member), unconfirmed_strict_line(state, member)];
+        let lines = [
+            demotion_warning(state, raft, member),
+            unconfirmed_strict_line(state, member),
+            vote_swap_line(evidence, member),
+        ];
         for line in lines.into_iter().flatten() {
             add(Topic::Node(name.clone()), line);
         }
@@ -198,10 +205,38 @@ fn add_unknown_directors(problems: &mut Vec<Problem>, state: &State) {
 
 /// Returns a note if the document's `no_quorum` policy does not suit the current voters.
 fn unsuitable_policy(state: &State, raft: &RaftStatus) -> Option<Problem> {
-    let directors = state.members().filter(|it| it.is_director() && raft.voters.contains(&it.id));
     let (document, in_force) = (state.document(), state.no_quorum());
-    let line = advice_on_voters(document, in_force, raft.voters.len(), directors.count())?;
+    let line = advice_on_voters(
+        document,
+        in_force,
+        raft.voters.len(),
+        directors_for_policy(state, &raft.voters),
+    )?;
     Some(Problem::note("lvsctl vip status", line))
+}
+
+/// Returns a line about an unreachable director whose vote has moved, or had better move.
+fn vote_swap_line(evidence: Evidence<'_>, member: &Member) -> Option<String> {
+    let (Evidence { state, raft, responses, status, .. }, name) = (evidence, &member.name);
+    if state.down_directors().contains(&member.id) {
+        return Some(format!(
+            "director {name} was declared down, and regains its Raft vote when it returns"
+        ));
+    }
+    // With five voters, the quorum survives another failure anyway.
+    if !status.quorum
+        || !(3..MAX_VOTING_DIRECTORS).contains(&raft.voters.len())
+        || !member.is_director()
+    {
+        return None;
+    }
+    let reachable = successful_responses(responses).map(|(id, _)| id).collect();
+    vote_swap::check(state, &raft.voters, &reachable, member).is_ok().then(|| {
+        format!(
+            "if {name} stays down for long, run `lvsctl node down {name}`, so that the quorum survives another \
+             failure"
+        )
+    })
 }
 
 /// Returns a line about an unreachable director for which `no_quorum: adaptive` waits.

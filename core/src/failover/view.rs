@@ -109,7 +109,13 @@ pub struct Move {
 /// Returns the fleet's `no_quorum` policy, with `auto` and `adaptive` resolved.
 #[must_use]
 pub fn policy(state: &State, voters: &BTreeSet<NodeId>) -> Policy {
-    Policy::resolve(state.no_quorum(), voting_directors(state, voters).count())
+    Policy::resolve(state.no_quorum(), directors_for_policy(state, voters))
+}
+
+/// Counts the directors that vote, or would without `lvsctl node down`, which must not change the policy.
+#[must_use]
+pub fn directors_for_policy(state: &State, voters: &BTreeSet<NodeId>) -> usize {
+    voting_directors(state, voters).count() + state.down_directors().difference(voters).count()
 }
 
 /// Returns whether an operator has drained director `id`, to keep the VIP groups that need a holder off it.

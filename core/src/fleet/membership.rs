@@ -71,13 +71,15 @@ pub struct UnavailableMembers {
     pub silent: BTreeSet<NodeId>,
     /// Members that have announced a clean shutdown. One of two voters is demoted, so that the other keeps a majority.
     pub stopping: BTreeSet<NodeId>,
+    /// Directors that an admin has declared down. Until they have caught up, their votes move even to real servers.
+    pub down: BTreeSet<NodeId>,
 }
 
 /// Returns the desired voters if all members are alive: up to [`MAX_VOTING_DIRECTORS`] directors, plus real servers if
 /// they bring the count to [`FEWEST_VOTERS`], lowest IDs first. Empty only if there are no members.
 #[must_use]
 pub fn voters<'a>(members: impl IntoIterator<Item = &'a Member>) -> BTreeSet<NodeId> {
-    desired_voters(members, &BTreeSet::new(), &BTreeSet::new())
+    desired_voters(members, &BTreeSet::new(), &BTreeSet::new(), &BTreeSet::new())
 }
 
 /// Returns why a director has no vote in a fleet with this many voters.
@@ -91,20 +93,26 @@ pub const fn missing_vote_reason(voters: usize) -> &'static str {
 }
 
 /// Returns the members that should vote, preferring reachable ones. A witness keeps its vote when one with a lower ID
-/// returns, because all witnesses are equivalent.
-fn desired_voters<'a>(
+/// returns, because all witnesses are equivalent. A director that is `down` votes only if too few other members are
+/// left.
+pub(super) fn desired_voters<'a>(
     members: impl IntoIterator<Item = &'a Member>,
     silent: &BTreeSet<NodeId>,
+    down: &BTreeSet<NodeId>,
     current_voters: &BTreeSet<NodeId>,
 ) -> BTreeSet<NodeId> {
+    let (mut absent, present): (Vec<&Member>, Vec<&Member>) =
+        members.into_iter().partition(|member| down.contains(&member.id));
     let (mut directors, mut witnesses): (Vec<&Member>, Vec<&Member>) =
-        members.into_iter().partition(|member| member.is_director());
+        present.into_iter().partition(|member| member.is_director());
     directors.sort_by_key(|member| (silent.contains(&member.id), member.id));
     witnesses.sort_by_key(|member| {
         (silent.contains(&member.id), !current_voters.contains(&member.id), member.id)
     });
     directors.truncate(MAX_VOTING_DIRECTORS);
     witnesses.truncate(FEWEST_VOTERS.saturating_sub(directors.len()));
+    absent.truncate(FEWEST_VOTERS.saturating_sub(directors.len() + witnesses.len()));
+    directors.extend(absent);
     // As a second voter, a witness would only be one more machine whose failure ends the quorum.
     if !directors.is_empty() && directors.len() + witnesses.len() < FEWEST_VOTERS {
         witnesses.clear();
@@ -135,7 +143,9 @@ pub fn next_change<'a>(
     unavailable: &UnavailableMembers,
 ) -> Option<Change> {
     let members: Vec<&Member> = members.into_iter().collect();
-    let desired = desired_voters(members.iter().copied(), &unavailable.silent, config.voters);
+    let down = unavailable.down.iter().copied().filter(|id| !config.has_caught_up(*id)).collect();
+    let desired =
+        desired_voters(members.iter().copied(), &unavailable.silent, &down, config.voters);
     let directors: BTreeSet<NodeId> =
         members.iter().filter(|it| it.is_director()).map(|it| it.id).collect();
     let leader_is_director = directors.contains(&config.leader);
@@ -188,7 +198,7 @@ pub fn next_change<'a>(
 }
 
 impl Configuration<'_> {
-    fn has_caught_up(&self, id: NodeId) -> bool {
+    pub(super) fn has_caught_up(&self, id: NodeId) -> bool {
         let matched = self.matched.get(&id).copied().unwrap_or(0);
         self.heard.contains(&id)
             && matched > 0
@@ -327,8 +337,11 @@ mod tests {
             ("1r 2d",               "1 2",          "",         "",     "",         "hand-over 2"),
         ];
         for (members, voters, learners, silent, stopping, expected) in table {
-            let unavailable =
-                UnavailableMembers { silent: parse_ids(silent), stopping: parse_ids(stopping) };
+            let unavailable = UnavailableMembers {
+                silent: parse_ids(silent),
+                stopping: parse_ids(stopping),
+                down: BTreeSet::new(),
+            };
             let (voters, learners) = (&parse_ids(voters), &parse_ids(learners));
             let heard = &(&(voters | learners) - &unavailable.silent);
             let matched = &heard.iter().map(|id| (*id, 100)).collect();

@@ -215,6 +215,10 @@ impl State {
                 self.advance_adaptive_policy(step);
                 Outcome::Noted
             }
+            Command::SetDown { node, is_down } => {
+                self.set_down(node, is_down);
+                Outcome::Noted
+            }
             Command::Merge(merge) => {
                 self.merge_journal(&merge);
                 Outcome::Noted

@@ -252,6 +252,7 @@ impl AffectedPools {
             | Command::Finalize { .. }
             | Command::SetFleetId(_)
             | Command::Adapt(_)
+            | Command::SetDown { .. }
             | Command::Routes { .. }
             | Command::DrainDirector { .. }
             | Command::Observed(_) => Self::None,

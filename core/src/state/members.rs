@@ -11,6 +11,21 @@ use crate::model::{Member, NodeId, Role};
 use crate::pki::join_tokens::Bearer;
 
 impl State {
+    /// Returns the directors whose votes `lvsctl node down` has moved to other nodes.
+    #[must_use]
+    pub const fn down_directors(&self) -> &BTreeSet<NodeId> {
+        &self.down_directors
+    }
+
+    /// Ignores a node that is no longer a member.
+    pub(super) fn set_down(&mut self, node: NodeId, is_down: bool) {
+        if is_down && self.member(node).is_some_and(Member::is_director) {
+            self.down_directors.insert(node);
+        } else {
+            self.down_directors.remove(&node);
+        }
+    }
+
     /// Whether a joining real server already gets traffic, judging by pool membership and readiness.
     fn already_receives_traffic(&self, candidate: &Candidate) -> bool {
         let pools = self.document().pools.iter();
@@ -117,6 +132,7 @@ impl State {
     }
 
     fn remove_member(&mut self, id: NodeId) {
+        self.down_directors.remove(&id);
         self.readiness.remove(id);
         self.record_addresses(id, BTreeSet::new());
         self.join_tokens.remove_key(id);

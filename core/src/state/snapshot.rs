@@ -22,6 +22,7 @@ impl State {
             former_members: self.former_members.iter().cloned().collect(),
             next_id: self.next_node_id,
             reported_addresses: (*self.reported_addresses).clone(),
+            down_directors: self.down_directors.iter().copied().collect(),
             readiness: self.readiness.iter().cloned().collect(),
             health: self
                 .health_faults
@@ -97,6 +98,9 @@ impl State {
 
         for (node, addresses) in parts.reported_addresses {
             state.record_addresses(node, addresses);
+        }
+        for node in parts.down_directors {
+            state.set_down(node, true);
         }
         for discovered in parts.discovered {
             state.restore_discovery_result(discovered);

@@ -43,6 +43,8 @@ pub struct Parts {
     pub next_id: u64,
     /// The addresses that members have reported besides their registered ones.
     pub reported_addresses: BTreeMap<NodeId, BTreeSet<IpAddr>>,
+    /// The directors that are declared down, in ascending order.
+    pub down_directors: Vec<NodeId>,
     /// Readiness reports, in ascending order of node ID.
     pub readiness: Vec<Readiness>,
     /// Health check failures, ordered by pool and address. `fault` is always set.

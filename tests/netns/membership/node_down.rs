@@ -1,9 +1,9 @@
-//! `lvsctl node down` on the survivor of a pair, and on both sides of a split.
+//! `lvsctl node down` on the survivor of a pair, on both sides of a split, and in a fleet with a quorum.
 
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::{Cluster, NewClients, Software, Topology};
-use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, VIP};
+use lvsmesh_tests::cluster::{Cluster, NewClients, RS_2, Software, Topology};
+use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::{eventually, timing};
 
 const A: &str = LVS_1.0;
@@ -149,4 +149,24 @@ fn command_on_both_sides_ends_with_one_holder_and_a_rejoin_under_strict() {
 #[test]
 fn command_on_both_sides_ends_with_one_holder_and_a_rejoin_under_auto() {
     assert_fork_ends_with_one_holder("auto");
+}
+
+#[test]
+fn real_server_votes_until_the_director_returns() {
+    let mut cluster = Cluster::start_fleet("adaptive", Topology::WithWitness);
+    cluster.join(RS_2.0);
+    cluster.wait_for_output(A, "status", 0, "policy    strict");
+    cluster.power_off(B);
+    cluster.wait_for_output(A, "status", 3, "lvsctl node down lvs-2");
+    let answer = cluster.ctl(A).run(&["node", "down", B, "--yes"]).expect_success();
+    assert!(answer.contains("the voters are now lvs-1, rs-1, rs-2"), "{answer}");
+
+    cluster.kill(RS_1.0);
+    change(&cluster, A, 7);
+    cluster.start(RS_1.0);
+    cluster.power_off(A);
+    cluster.power_on(B);
+    cluster.start(B);
+    NewClients::start(cluster.lab.node(CLIENT.0), VIP).wait_until_served_by(B);
+    cluster.wait_for_output(B, "status", 3, "policy    strict");
 }

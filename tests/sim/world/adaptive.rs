@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::command::{AuditRecord, Candidate, Command};
 use lvsmesh_core::failover::policy;
-use lvsmesh_core::fleet::{adaptive_quorum, membership};
+use lvsmesh_core::fleet::{adaptive_quorum, membership, vote_swap};
 use lvsmesh_core::kernel_target::election_rank;
 use lvsmesh_core::lease::Profile;
 use lvsmesh_core::model::{NodeId, Role};
@@ -45,20 +45,15 @@ pub(crate) fn crash_each_machine(config: RunConfig, roles: &[Role]) -> Result<()
             if directors >= 2 && roles.len() >= 3 { Policy::Strict } else { Policy::Vrrp };
         run.wait_until_reported(expected)?;
         for node in (0..roles.len()).filter(|it| directors > 1 || roles[*it] != Role::Director) {
-            run.set_accidents([Accident::Off { node }])?;
-            run.pass(5 * SECOND)?;
-            if !run.is_served() {
-                return Err(Violation(format!("not served without node {}", node + 1)));
-            }
-            run.heal()?;
-            run.pass(3 * SECOND)?;
+            run.survive_crash(node)?;
         }
         Ok(())
     };
     Run::play(config, script).map(drop)
 }
 
-/// Grows a fleet to two directors and two real servers, and then rejoins one machine, all under random faults.
+/// Grows a fleet to two directors and two real servers, swaps a director's vote and back, and then rejoins one
+/// machine, all under random faults.
 pub(crate) fn grow_under_faults(config: RunConfig) -> Result<Outcome, Violation> {
     Run::play(config, |run| {
         run.has_faults = true;
@@ -68,11 +63,33 @@ pub(crate) fn grow_under_faults(config: RunConfig) -> Result<Outcome, Violation>
             run.join(role, None)?;
         }
         run.wait_until_reported(Policy::Strict)?;
+        let down = [0, second_director + 1][run.world.rng.index(2)];
+        run.declare_down(down)?;
+        run.bring_back(down)?;
         let replaced = run.world.rng.index(4);
         let is_director = replaced == 0 || replaced == second_director + 1;
         run.join(if is_director { Role::Director } else { Role::RealServer }, Some(replaced))?;
         run.wait_until_reported(Policy::Strict)
     })
+}
+
+/// Two directors and two real servers. While one director is declared down, each real server crashes in turn. Then the
+/// other director dies, and the first returns.
+pub(crate) fn repair_a_director(config: RunConfig) -> Result<(), Violation> {
+    let script = |run: &mut Run| {
+        for role in [Role::Director, Role::RealServer, Role::RealServer] {
+            run.join(role, None)?;
+        }
+        run.wait_until_reported(Policy::Strict)?;
+        let down = run.world.rng.index(2);
+        run.declare_down(down)?;
+        (2..4).try_for_each(|node| run.survive_crash(node))?;
+        run.dead.insert(1 - down);
+        run.set_accidents([])?;
+        run.pass(3 * SECOND)?;
+        run.bring_back(down)
+    };
+    Run::play(config, script).map(drop)
 }
 
 struct Run {
@@ -142,6 +159,51 @@ impl Run {
         self.joined += 1;
         self.set_accidents([])?;
         self.suffer_faults()?;
+        self.heal()
+    }
+
+    fn survive_crash(&mut self, node: usize) -> Result<(), Violation> {
+        self.set_accidents([Accident::Off { node }])?;
+        self.pass(5 * SECOND)?;
+        if !self.is_served() {
+            return Err(Violation(format!("not served without node {}", node + 1)));
+        }
+        self.heal()?;
+        self.pass(3 * SECOND)
+    }
+
+    /// Powers a director off, and runs `lvsctl node down` for it.
+    fn declare_down(&mut self, node: usize) -> Result<(), Violation> {
+        self.dead.insert(node);
+        self.set_accidents([])?;
+        let id = self.world.machines[node].id;
+        self.wait_until("the leader allows the swap", |run| {
+            run.world.leaders().into_iter().any(|leader| {
+                let agent = run.world.machines[leader].agent.as_ref().expect("it leads");
+                let (state, view) = (&agent.state, agent.raft.view());
+                let director = state.member(id).expect("it has joined");
+                view.backed && vote_swap::check(state, &view.voters, &view.heard, director).is_ok()
+            })
+        })?;
+        let command = Command::SetDown { node: id, is_down: true };
+        self.commit(command, |state| state.down_directors().contains(&id))?;
+        if self.has_faults && self.world.rng.chance_permille(500) {
+            // The director returns in the middle of the swap.
+            let delay = self.world.rng.in_range(0..400 * MS);
+            return self.pass(delay);
+        }
+        self.suffer_faults()?;
+        self.heal()
+    }
+
+    fn bring_back(&mut self, node: usize) -> Result<(), Violation> {
+        self.dead.remove(&node);
+        self.set_accidents([])?;
+        self.suffer_faults()?;
+        self.set_accidents([])?;
+        self.wait_until("the director has its vote back", |run| {
+            run.states().all(|state| state.down_directors().is_empty())
+        })?;
         self.heal()
     }
 
@@ -309,8 +371,8 @@ impl World {
         }
     }
 
-    /// Lets a settled leader propose its next step towards `strict`. Returns whether there was one.
-    pub(super) fn step_adaptive_policy(&mut self, leader: usize) -> bool {
+    /// Lets a settled leader propose its next step towards `strict`, or a director's return. Returns whether it did.
+    pub(super) fn propose_leaders_command(&mut self, leader: usize) -> bool {
         let answering = (0..NODE_COUNT).filter(|node| self.can_reach(Plane::Raft, leader, *node));
         let applied: BTreeMap<NodeId, u64> = answering
             .map(|node| (self.machines[node].id, self.raft_status(node).applied))
@@ -318,9 +380,13 @@ impl World {
         let agent = self.machines[leader].agent.as_ref().expect("it leads");
         let view = agent.raft.view();
         let step = adaptive_quorum::next_step(&agent.state, view.configuration(), &applied);
-        let Some(step) = step.filter(|_| view.settled && view.backed) else { return false };
-        self.trace_event(leader, || format!("{step:?}"));
-        self.propose_untracked(leader, &Command::Adapt(step));
+        let returned = vote_swap::returned_director(&agent.state, view.configuration());
+        let command = step
+            .map(Command::Adapt)
+            .or(returned.map(|node| Command::SetDown { node, is_down: false }));
+        let Some(command) = command.filter(|_| view.settled && view.backed) else { return false };
+        self.trace_event(leader, || format!("{command:?}"));
+        self.propose_untracked(leader, &command);
         true
     }
 }

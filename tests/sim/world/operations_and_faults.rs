@@ -2,7 +2,7 @@
 
 use lvsmesh_agent::raft::node::NodeInput;
 use lvsmesh_agent::raft::storage::Fault as DiskFault;
-use lvsmesh_core::fleet::membership::{self, Change};
+use lvsmesh_core::fleet::membership::{self, Change, UnavailableMembers};
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_proto::convert;
@@ -60,13 +60,14 @@ impl World {
     pub(super) fn next_membership_change(&self, leader: usize) -> Option<Change> {
         let agent = self.machines[leader].agent.as_ref().expect("it leads");
         let away = self.liveness_state.as_ref().map(|it| it.away.clone()).unwrap_or_default();
+        let away = UnavailableMembers { down: agent.state.down_directors().clone(), ..away };
         membership::next_change(agent.state.members(), agent.raft.view().configuration(), &away)
     }
 
     /// Lets each leader make the next change that aligns Raft's configuration with the fleet's members.
     pub(super) fn step_membership(&mut self) {
         for node in self.leaders() {
-            if self.segments.follows_state && self.step_adaptive_policy(node) {
+            if self.segments.follows_state && self.propose_leaders_command(node) {
                 continue;
             }
             let local = self.machines[node].clock.local_time(self.now);

@@ -9,6 +9,7 @@ use lvsmesh_proto::v1;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Request;
 
+use super::vote_swap::swap_vote;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
@@ -34,10 +35,18 @@ pub(crate) async fn declare_node_down(
     if let Some(non_member) = fleet.membership.non_member() {
         return Err(refuse(non_member.reason));
     }
+    // Only a swap is ever forwarded.
+    if context.forwarded || fleet.raft.status.borrow().voters.len() > 2 {
+        return swap_vote(fleet, &context, partner).await;
+    }
     let obstacle = fleet.raft.status.borrow().survivor().obstacle(partner.id);
     match obstacle {
         Some(Obstacle::Unnecessary) => {
-            return Ok(v1::DeclareNodeDownResponse { survivor, unchanged: true });
+            return Ok(v1::DeclareNodeDownResponse {
+                survivor,
+                unchanged: true,
+                voters: Vec::new(),
+            });
         }
         Some(obstacle) => return Err(refuse(obstacle.to_string())),
         None => {}
@@ -57,7 +66,7 @@ pub(crate) async fn declare_node_down(
         return Err(CallError::Unconfirmed { quorum: false });
     }
     fleet.record_audit_entry(&context, format!("node down {name}")).await?;
-    Ok(v1::DeclareNodeDownResponse { survivor, unchanged: false })
+    Ok(v1::DeclareNodeDownResponse { survivor, unchanged: false, voters: Vec::new() })
 }
 
 /// Takes the partner's vote as soon as nothing shows that it is running. The error says why that was not possible.

@@ -1,6 +1,7 @@
 //! `lvsctl node`.
 
 use lvsmesh_core::fleet::adaptive_quorum::suffices_for_strict;
+use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
@@ -36,10 +37,13 @@ pub(crate) enum Node {
         #[arg(add = Names::Nodes)]
         name: String,
     },
-    /// Let the survivor of a pair accept changes until the other director returns.
+    /// Go on without a director's vote until it returns.
     ///
-    /// Run it on the survivor, after making sure that the other director is powered off or its agent is stopped. That
-    /// director catches up and becomes the standby when it returns. Never run it on both directors.
+    /// In a pair, the survivor then accepts changes alone. Run it on the survivor, after making sure that the other
+    /// director is powered off or its agent is stopped. Never run it on both directors.
+    ///
+    /// With more voters, a real server gets the vote, so that the quorum survives another failure during a long repair.
+    /// In both cases, the director catches up and gets its vote back when it returns.
     Down {
         /// The director that is down.
         #[arg(add = Names::Nodes)]
@@ -133,6 +137,23 @@ async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<O
     }))
 }
 
+fn harm_of_declaring_down(status: &v1::StatusResponse, name: &str) -> (String, Vec<String>) {
+    let voters = status.nodes.iter().filter(|node| node.raft_role() != Some(RaftRole::Learner));
+    if voters.count() > 2 {
+        let risk =
+            format!("if {name} returns while the fleet has no quorum, it may be unable to serve");
+        return (
+            format!("{name} would lose its vote until it has returned and caught up"),
+            vec![risk],
+        );
+    }
+    let details = vec![
+        format!("that is safe only if {name} is powered off, or its agent is stopped"),
+        format!("if somebody does the same on {name}, the changes of one of them are lost"),
+    ];
+    (format!("{} would accept changes without {name}", status.answered_by), details)
+}
+
 async fn declare_down(
     client: &Client,
     format: Format,
@@ -142,12 +163,8 @@ async fn declare_down(
     if !yes {
         let status = fetch_status(client).await?;
         find_node(&status, &name)?;
-        let survivor = &status.answered_by;
-        let details = [
-            format!("that is safe only if {name} is powered off, or its agent is stopped"),
-            format!("if somebody does the same on {name}, the changes of one of them are lost"),
-        ];
-        consent::require(&format!("{survivor} would accept changes without {name}"), &details)?;
+        let (harm, details) = harm_of_declaring_down(&status, &name);
+        consent::require(&harm, &details)?;
     }
     let request = v1::DeclareNodeDownRequest { name: name.clone() };
     // A retry could reach the other side of a partition.
@@ -159,6 +176,10 @@ async fn declare_down(
     let survivor = &response.survivor;
     let json = DownJson { name: &name, answer: &response };
     let text = format_output(format, &json, || match response.unchanged {
+        _ if !response.voters.is_empty() => {
+            let voters = response.voters.join(", ");
+            format!("the voters are now {voters}; {name} gets its vote back when it returns\n")
+        }
         true => format!("{survivor} is the only voter, and already accepts changes\n"),
         false => format!("{survivor} accepts changes alone; {name} catches up when it returns\n"),
     })?;

@@ -110,8 +110,9 @@ pub(super) fn resolve_no_quorum_policy(
     policy: NoQuorum,
     status: &StatusResponse,
 ) -> (Policy, usize) {
-    let is_voting_director =
-        |node: &&NodeStatus| node.raft_role() == Some(RaftRole::Voter) && node.is_director();
+    let is_voting_director = |node: &&NodeStatus| {
+        node.declared_down || (node.raft_role() == Some(RaftRole::Voter) && node.is_director())
+    };
     let directors = status.nodes.iter().filter(is_voting_director).count();
     let is_strict = policy == NoQuorum::Adaptive && status.adaptive_policy == Policy::Strict.name();
     (if is_strict { Policy::Strict } else { Policy::resolve(policy, directors) }, directors)

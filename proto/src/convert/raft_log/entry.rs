@@ -130,6 +130,8 @@ fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
             Wire::Observed(internal::Facts { facts: facts.iter().map(Into::into).collect() })
         }
         Command::Adapt(step) => Wire::Adapt(adaptive_policy::encode_step(*step)),
+        Command::SetDown { node, is_down: true } => Wire::DirectorDown(node.0),
+        Command::SetDown { node, is_down: false } => Wire::DirectorBack(node.0),
         Command::Finalize { level } => Wire::Finalize(*level),
         Command::SetFleetId(id) => Wire::FleetId(id.to_string()),
         Command::Merge(Merge { journal, changes }) => {
@@ -247,6 +249,8 @@ fn decode_command(
         },
         Wire::RevokeToken(id) => Command::RevokeToken { id },
         Wire::Adapt(wire) => Command::Adapt(adaptive_policy::decode_step(wire)?),
+        Wire::DirectorDown(id) => Command::SetDown { node: NodeId(id), is_down: true },
+        Wire::DirectorBack(id) => Command::SetDown { node: NodeId(id), is_down: false },
         Wire::Finalize(level) => {
             check_feature_level(level).map(|()| Command::Finalize { level })?
         }

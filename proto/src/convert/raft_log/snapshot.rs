@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lvsmesh_core::command::RevisionSummary;
-use lvsmesh_core::model::Document;
+use lvsmesh_core::model::{Document, NodeId};
 use lvsmesh_core::pki::join_tokens::{JoinTokens, Token};
 use lvsmesh_core::pki::operators::Operator;
 use lvsmesh_core::state::{EarlierRevision, History, Inconsistent, Parts, Revision, State};
@@ -66,6 +66,7 @@ pub(super) fn snapshot_without_history(parts: Parts) -> internal::Snapshot {
             .iter()
             .map(|(node, addresses)| internal::AddressReport::new(*node, addresses))
             .collect(),
+        down_directors: parts.down_directors.iter().map(|id| id.0).collect(),
         readiness: parts.readiness.iter().map(Into::into).collect(),
         health: parts.health.iter().map(Into::into).collect(),
         suspects: parts.suspects.iter().map(Into::into).collect(),
@@ -178,6 +179,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
             .iter()
             .map(internal::AddressReport::parse)
             .collect::<Result<_, _>>()?,
+        down_directors: snapshot.down_directors.into_iter().map(NodeId).collect(),
         readiness: snapshot.readiness.into_iter().map(Into::into).collect(),
         health: decode_all(snapshot.health, TryInto::try_into)?,
         suspects: decode_all(snapshot.suspects, TryInto::try_into)?,

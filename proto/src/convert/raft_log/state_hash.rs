@@ -29,6 +29,7 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
         cluster_version,
         inherits_full_forwarding,
         adaptive_policy,
+        down_directors,
         pending_change,
         members,
         former_members,
@@ -82,6 +83,7 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
                 next_id,
                 reported_addresses,
                 adaptive_policy,
+                down_directors,
                 ..empty()
             },
         ),

@@ -332,6 +332,9 @@ fn fleet_commands() -> Vec<BoxedStrategy<Command>> {
             .boxed(),
         Just(Command::RevokeOperator { which: "ada".into() }).boxed(),
         Just(Command::Finalize { level: LEVEL }).boxed(),
+        (1..6_u64, any::<bool>())
+            .prop_map(|(id, is_down)| Command::SetDown { node: NodeId(id), is_down })
+            .boxed(),
         (0..3_usize, 1..20_u64)
             .prop_map(|(kind, since)| {
                 use lvsmesh_core::command::AdaptiveStep::{Barrier, Commit, Confirm};
@@ -391,11 +394,12 @@ const fn command_kind_index(command: &Command) -> usize {
         Command::Suspect(_) => 29,
         Command::Addresses { .. } => 30,
         Command::Adapt(_) => 31,
+        Command::SetDown { .. } => 32,
         Command::Finalize { .. } => COMMAND_KINDS - 1,
     }
 }
 
-const COMMAND_KINDS: usize = 33;
+const COMMAND_KINDS: usize = 34;
 
 fn three_node_fleet(version: u32) -> State {
     let mut state = State::init("blue", sample_node(1));
