@@ -129,7 +129,6 @@ fn fleet_status_at(
         drains: state.drains().map(drain_status).collect(),
         revisions: Vec::new(),
         summary: None,
-        cluster_version: state.cluster_version(),
         adaptive_policy: state
             .reported_adaptive_policy()
             .map(|it| it.name().to_owned())

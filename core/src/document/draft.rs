@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use super::grammar::Findings;
 use super::{Fault, Value, collect_violations, parse_unvalidated};
-use crate::model::{Attach, Check, Document, NewServers, Pool, Vip};
+use crate::fleet::adaptive_quorum::allows_adaptive;
+use crate::model::{Attach, Check, Document, NewServers, NoQuorum, Pool, Vip};
 use crate::version::{Feature, LEVEL};
 
 /// The timeout of a `udp` check without `reply`. Such a check passes on silence, and a dead machine causes an error
@@ -21,6 +22,8 @@ pub(super) const SILENT_UDP_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Draft {
     /// Has the defaults that are the same for every fleet.
     document: Document,
+    /// Whether it omits `no_quorum`, and is valid with `adaptive`.
+    may_adapt: bool,
     /// The indexes of the groups that omit `attach`, and whose other keys allow both modes.
     omit_attach: Vec<usize>,
     omit_keep_prefix: Vec<usize>,
@@ -38,6 +41,7 @@ impl Draft {
         let (document, parse_faults) = parse_unvalidated(tree);
         let mut draft = Self {
             document,
+            may_adapt: false,
             omit_attach: Vec::new(),
             omit_keep_prefix: Vec::new(),
             omit_new_servers: Vec::new(),
@@ -60,6 +64,9 @@ impl Draft {
         }
         for &index in &self.omit_keep_prefix {
             document.vips[index].keep_prefix = document.vips[index].can_keep_prefix();
+        }
+        if self.may_adapt && cluster_version >= Feature::ADAPTIVE_QUORUM.level() {
+            document.fleet.no_quorum = NoQuorum::Adaptive;
         }
         if cluster_version >= Feature::CHECKED_NEW_SERVERS.level() {
             for &index in &self.omit_new_servers {
@@ -100,6 +107,8 @@ impl Draft {
     }
 
     fn complete_fleet(&mut self, tree: &Value) {
+        let policy = ["fleet", "no_quorum"].into_iter().try_fold(tree, entry);
+        self.may_adapt = policy.is_none() && allows_adaptive(&self.document);
         let fleet = &mut self.document.fleet;
         let id = ["fleet", "ipvs", "sync", "id"].into_iter().try_fold(tree, entry);
         if let Some(sync) = fleet.ipvs.sync.as_mut().filter(|_| id.is_none()) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::document::feature_level::highest_need;
-use crate::model::{Attach, NewServers};
+use crate::model::{Attach, NewServers, NoQuorum};
 use crate::version::{LEVEL, OLDEST};
 
 fn file(changes: &[(&str, Value)]) -> Value {
@@ -74,6 +74,7 @@ fn omitted_keys_never_raise_the_cluster_version() {
     let (old, new) = (draft.for_fleet(&Document::default(), OLDEST), draft.for_new_fleet());
     assert_eq!((old.pools[0].new_servers, highest_need(&old)), (NewServers::Up, None));
     assert_eq!(new.pools[0].new_servers, NewServers::Auto);
+    assert_eq!([old.fleet.no_quorum, new.fleet.no_quorum], [NoQuorum::Strict, NoQuorum::Adaptive]);
     assert_eq!(highest_need(&new).map(|need| need.level), Some(11));
 }
 

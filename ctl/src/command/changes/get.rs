@@ -159,7 +159,7 @@ async fn decode_response(
 ) -> Result<DesiredState, Failure> {
     let v1::GetResponse { revision, document, stale, cluster_version, .. } = response;
     let document = if revision == 0 {
-        empty_document(client).await?
+        empty_document(client, cluster_version).await?
     } else {
         decode_document(revision, document)?
     };
@@ -168,19 +168,19 @@ async fn decode_response(
 }
 
 /// Returns the document of a fleet that has no revision yet.
-async fn empty_document(client: &Client) -> Result<Document, Failure> {
+async fn empty_document(client: &Client, cluster_version: u32) -> Result<Document, Failure> {
     let status = client
         .call(v1::StatusRequest::default(), async |control, request| control.status(request).await);
-    Ok(first_document(status.await?))
+    Ok(first_document(status.await?.fleet, cluster_version))
 }
 
 /// Returns the document that the first change of a fleet starts from.
-fn first_document(status: v1::StatusResponse) -> Document {
+fn first_document(fleet: String, cluster_version: u32) -> Document {
     let mut document = Document::default();
-    if status.cluster_version >= Feature::ADAPTIVE_QUORUM.level() {
+    if cluster_version >= Feature::ADAPTIVE_QUORUM.level() {
         document.fleet.no_quorum = NoQuorum::Adaptive;
     }
-    document.fleet.name = status.fleet;
+    document.fleet.name = fleet;
     document
 }
 

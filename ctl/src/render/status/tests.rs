@@ -46,7 +46,6 @@ fn healthy_status() -> StatusResponse {
         leader: "lvs-1".into(),
         quorum: true,
         revision: 7,
-        cluster_version: 11,
         vips: vec![VipStatus {
             trial: None,
             external_priority: 0,

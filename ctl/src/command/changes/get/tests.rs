@@ -91,7 +91,6 @@ fn get_prints_only_the_selected_section_or_object() {
 #[test]
 fn first_document_is_adaptive_if_the_cluster_version_allows_it() {
     for (cluster_version, policy) in [(10, NoQuorum::Strict), (11, NoQuorum::Adaptive)] {
-        let status = v1::StatusResponse { cluster_version, ..v1::StatusResponse::default() };
-        assert_eq!(first_document(status).fleet.no_quorum, policy);
+        assert_eq!(first_document("blue".to_owned(), cluster_version).fleet.no_quorum, policy);
     }
 }
