@@ -72,8 +72,10 @@ impl World {
             }
             let local = self.machines[node].clock.local_time(self.now);
             let agent = self.machines[node].agent.as_ref().expect("it leads");
-            let (view, confirmed) =
-                (agent.raft.view(), agent.engine.lease().status(local).confirmed);
+            let (view, lease) = (agent.raft.view(), agent.engine.lease().status(local));
+            // A witness that leads has no lease to renew between two changes.
+            let confirmed =
+                lease.confirmed || (self.segments.follows_state && lease.phase.is_none());
             let change = self.next_membership_change(node);
             if let Some(change) = change.filter(|_| confirmed && view.settled) {
                 self.trace_event(node, || format!("{change:?}"));
