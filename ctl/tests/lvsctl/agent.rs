@@ -205,6 +205,7 @@ impl Control for MockAgent {
                 Behaviour::Healthy
                 | Behaviour::AllFields
                 | Behaviour::Fails(_)
+                | Behaviour::RefusesChanges(_)
                 | Behaviour::Hangs => true,
             },
             ..Default::default()

@@ -15,9 +15,9 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
     }
     let mut remarks = named_sets_remarks(directors, document);
     let has_named_sets = !remarks.is_empty();
-    if document.fleet.no_quorum == NoQuorum::Auto && !has_named_sets {
+    if document.fleet.no_quorum == NoQuorum::Auto && directors.len() == 2 && !has_named_sets {
         remarks.push(
-            "two directors lose quorum when one fails: `fleet.no_quorum: auto` lets the other hold the VIPs; with a third voter, use `strict`"
+            "two directors lose quorum when one fails: `fleet.no_quorum: auto` lets the other hold the VIPs; remove the key to get `strict` once a third node votes"
                 .to_owned(),
         );
     }
@@ -31,7 +31,7 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
     }
     if has_holder && directors.len() == 1 && !has_named_sets {
         remarks.push(
-            "a single file does not describe the other directors: import all with --node NAME=FILE, or set `vips[].preference` and, for a pair, `fleet.no_quorum: auto`".to_owned(),
+            "a single file does not describe the other directors: import all with --node NAME=FILE, or set `vips[].preference`".to_owned(),
         );
     }
     if !has_named_sets && may_be_active_active(directors) {

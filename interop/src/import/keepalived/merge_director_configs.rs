@@ -68,14 +68,11 @@ pub(super) fn merge_into_draft(
         groups.iter().map(|group| advert_link(&group.instance, &groups, outcomes)).collect();
     let merged = groups.into_iter().zip(advert_links);
     let mut groups: Vec<Group> = merged.flat_map(|(group, link)| group.into_groups(link)).collect();
-    if has_several_directors || groups.iter().any(|group| !group.failover_set.is_default()) {
-        // As with keepalived, a director must keep serving when the others fail. Named sets need this too.
-        fleet.no_quorum =
-            if directors.len() <= 2 { NoQuorum::Auto } else { NoQuorum::VrrpFallback };
-        for group in groups.iter_mut().filter(|group| group.vrrp.priority < 2) {
-            // A holder without a quorum advertises a lower priority than this, so it must be at least 2.
-            group.vrrp.priority = 2;
-        }
+    // As with keepalived, a director must keep serving when the others fail. Named sets need this too.
+    fleet.no_quorum = if directors.len() <= 2 { NoQuorum::Auto } else { NoQuorum::VrrpFallback };
+    for group in groups.iter_mut().filter(|group| group.vrrp.priority < 2) {
+        // A holder without a quorum advertises a lower priority than this, so it must be at least 2.
+        group.vrrp.priority = 2;
     }
     Draft { fleet, groups, entries: entries.entries }
 }
