@@ -47,13 +47,13 @@ complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l name -d 'Th
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l roles -d 'What this machine does, if agent.toml does not say it yet: director, realserver, or both, separated by a comma' -r
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l address -d 'Where other machines reach this one. Unless agent.toml lists it, it replaces the first address there' -r
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l track-process -d 'Move the VIPs away from this machine while no process of this name runs. Adds it to `[track]` in agent.toml, with a check every 100 ms. May be repeated' -r
-complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l profile -d 'The timing profile, which sets `beat.profile` in agent.toml. `relaxed` suits virtual machines' -r -f -a "fast\t''
+complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l profile -d 'The timing profile, which sets `beat.profile` in agent.toml. `relaxed` suits virtual machines. Without it and without a timing in agent.toml, `join` takes the fleet\'s' -r -f -a "fast\t''
 default\t''
 relaxed\t''
 wan\t''
 adaptive\t''"
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l config -d 'The configuration file' -r -F
-complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l pair -d 'The fleet is two directors. Sets `no_quorum: auto`, so that either serves alone; if the network between them splits, both hold the VIPs'
+complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l pair -d 'Set `no_quorum: auto`. Unlike the default, it lets either of two directors serve alone even after a real server has joined as a third voter. If the network between them splits, both hold the VIPs'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l start -d 'Enable and start the agent with systemd, and wait until this node has caught up with the fleet'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l insecure -d 'Run without TLS: anyone who can reach the port has full control of the fleet'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -s h -l help -d 'Print help'
@@ -63,13 +63,13 @@ complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l name -d 'Th
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l roles -d 'What this machine does, if agent.toml does not say it yet: director, realserver, or both, separated by a comma' -r
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l address -d 'Where other machines reach this one. Unless agent.toml lists it, it replaces the first address there' -r
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l track-process -d 'Move the VIPs away from this machine while no process of this name runs. Adds it to `[track]` in agent.toml, with a check every 100 ms. May be repeated' -r
-complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l profile -d 'The timing profile, which sets `beat.profile` in agent.toml. `relaxed` suits virtual machines' -r -f -a "fast\t''
+complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l profile -d 'The timing profile, which sets `beat.profile` in agent.toml. `relaxed` suits virtual machines. Without it and without a timing in agent.toml, `join` takes the fleet\'s' -r -f -a "fast\t''
 default\t''
 relaxed\t''
 wan\t''
 adaptive\t''"
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l config -d 'The configuration file' -r -F
-complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l replace -d 'Rejoin under a new node ID, with the roles and addresses now in agent.toml. The agent must be stopped. The kernel state is not changed. On a new machine, replace the stopped node of the same name'
+complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l replace -d 'Rejoin under a new node ID, with the roles and addresses now in agent.toml. The agent must be stopped. The kernel state is not changed. On a new machine, replace the stopped node of the same name, and take its roles unless --roles or agent.toml gives others'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -s y -l yes -d 'Join as a director that tracks nothing, although other directors have tracked items'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l start -d 'Enable and start the agent with systemd, and wait until this node has caught up with the fleet'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l insecure -d 'Run without TLS: anyone who can reach the port has full control of the fleet'
