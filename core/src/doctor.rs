@@ -42,7 +42,6 @@ use ports::Port;
 use process_privileges::Process;
 use sysctls::Setting;
 
-pub(crate) use addressing::is_global;
 pub use addressing::{
     MisplacedVip, OwnInterface, UnmanagedServers, check_addressing, interface_of,
     lost_address_findings, missing_addresses,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::lease::{Adaptive, Profile, RuleBroken, Span, Timing};
+use lvsmesh_proto::internal::v1::TimingKeys;
 
 use super::errors::{DurationError, KeyError, ValueError};
 use super::toml_reader::{Section, parse_bool, parse_string};
@@ -34,7 +35,7 @@ impl Beat {
 }
 
 /// Name of the profile in which the holder chooses the timing automatically.
-pub(crate) const ADAPTIVE_PROFILE: &str = "adaptive";
+const ADAPTIVE_PROFILE: &str = "adaptive";
 
 /// Adds the timing that the node took from its fleet to the `[beat]` of `file`, unless that sets a timing.
 pub(super) fn add_inherited_timing(file: &mut toml::Table, derived_keys: &toml::Table) {
@@ -121,6 +122,30 @@ fn parse_millis(value: toml::Value) -> Result<Duration, ValueError> {
         .ok()
         .filter(|duration| *duration <= limit)
         .ok_or_else(|| DurationError::MillisOutOfRange { millis: number, max: limit }.into())
+}
+
+/// Returns the keys of `[beat]` that result in `timing`, or `None` if it is the timing without any key.
+pub(crate) fn timing_keys(timing: &Timing) -> Option<TimingKeys> {
+    if timing.grows_under_load {
+        return None;
+    }
+    let profile = match timing.adaptive {
+        Some(_) => Some(ADAPTIVE_PROFILE),
+        None => Profile::ALL.into_iter().find(|it| it.span() == timing.span).map(Profile::name),
+    };
+    if let Some(name) = profile {
+        return Some(TimingKeys { profile: name.to_owned(), ..TimingKeys::default() });
+    }
+    let Span { promise, lease, beat } = timing.span;
+    // The durations that follow from the promise need not be whole milliseconds.
+    let implied = Span::from_promise(promise);
+    let millis = |duration: Duration| u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
+    Some(TimingKeys {
+        profile: String::new(),
+        promise_ms: millis(promise),
+        lease_ms: if lease == implied.lease { 0 } else { millis(lease) },
+        beat_ms: if beat == implied.beat { 0 } else { millis(beat) },
+    })
 }
 
 #[cfg(test)]

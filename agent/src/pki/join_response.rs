@@ -5,8 +5,8 @@ use lvsmesh_core::model::{Member, NoQuorum, NodeId};
 use lvsmesh_proto::internal::v1::{JoinResponse, LeaseKey};
 
 use super::handle::Pki;
+use crate::config::timing_keys;
 use crate::fleet::calls::call_error::CallError;
-use crate::setup::fleet_timing::timing_keys;
 
 impl Pki {
     /// Waits until this node has applied the admission of `id`, then builds the response, which includes the lease key.

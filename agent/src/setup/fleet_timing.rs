@@ -1,41 +1,15 @@
 //! Gives a joining machine without a timing of its own the timing of the fleet's leader.
 
 use std::path::Path;
-use std::time::Duration;
 
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::lease::{Profile, Span, Timing};
 use lvsmesh_proto::internal::v1::TimingKeys;
 use toml_edit::Value;
 
 use super::config_edits::with_beat_keys;
 use super::config_file::{encode, read_text, replace_file};
-use crate::config::{self, ADAPTIVE_PROFILE, Config};
+use crate::config::{self, Config, timing_keys};
 use crate::node::private_file;
-
-/// Returns the keys of `[beat]` that result in `timing`, or `None` if it is the timing without any key.
-pub(crate) fn timing_keys(timing: &Timing) -> Option<TimingKeys> {
-    if timing.grows_under_load {
-        return None;
-    }
-    let profile = match timing.adaptive {
-        Some(_) => Some(ADAPTIVE_PROFILE),
-        None => Profile::ALL.into_iter().find(|it| it.span() == timing.span).map(Profile::name),
-    };
-    if let Some(name) = profile {
-        return Some(TimingKeys { profile: name.to_owned(), ..TimingKeys::default() });
-    }
-    let Span { promise, lease, beat } = timing.span;
-    // The durations that follow from the promise need not be whole milliseconds.
-    let implied = Span::from_promise(promise);
-    let millis = |duration: Duration| u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
-    Some(TimingKeys {
-        profile: String::new(),
-        promise_ms: millis(promise),
-        lease_ms: if lease == implied.lease { 0 } else { millis(lease) },
-        beat_ms: if beat == implied.beat { 0 } else { millis(beat) },
-    })
-}
 
 /// Stores the fleet's timing, unless `config`, which was loaded from `path`, has one. A failure is only a warning,
 /// because the machine is already a member, and can take part with any timing.
@@ -84,6 +58,8 @@ fn store_timing(config: &Config, path: &Path, values: &[(&str, Value)]) -> Resul
 
 #[cfg(test)]
 mod tests {
+    use lvsmesh_core::lease::Timing;
+
     use super::*;
 
     const NODE: &str = "name = 'lvs-1'\nroles = ['director']\naddresses = ['192.0.2.1']\n";

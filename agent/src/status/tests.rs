@@ -98,7 +98,7 @@ fn unsuitable_no_quorum_policy_produces_warning() {
     // Two directors and a real server vote.
     let status = build_status(&fleet, &healthy_responses(&fleet));
     let [warning] = &status.warnings[..] else { panic!("{:?}", status.warnings) };
-    assert!(warning.contains("3 voters") && warning.contains("`strict`"), "{warning}");
+    assert!(warning.contains("3 voters") && warning.contains("no_quorum=adaptive"), "{warning}");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::finding::{Check, Finding};
-use crate::fleet::address_report::MAX_REPORTED_ADDRESSES;
+use crate::fleet::address_report::{MAX_REPORTED_ADDRESSES, is_global};
 use crate::kernel_target::Interfaces;
 use crate::model::PoolIndex;
 use crate::model::{Document, Member, Role, Vip};
@@ -56,13 +56,6 @@ impl OwnInterface {
 
     fn subnet_of(&self, address: IpAddr) -> Option<IpNet> {
         self.subnets().filter(|it| it.contains(&address)).max_by_key(IpNet::prefix_len)
-    }
-}
-
-pub(crate) fn is_global(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(v4) => !v4.is_loopback() && !v4.is_link_local(),
-        IpAddr::V6(v6) => !v6.is_loopback() && !v6.is_unicast_link_local(),
     }
 }
 

@@ -80,7 +80,8 @@ fn entry<'a>(map: &'a Value, key: &str) -> Option<&'a Value> {
 /// Identifies a real server by its address and port, and any other map by its position.
 fn maps_by_identity<'a>(object: &Object, value: Option<&'a Value>) -> BTreeMap<String, &'a Value> {
     let maps = match value {
-        None => &[],
+        // The text is `check: none`.
+        None | Some(Value::Text(_)) => &[],
         Some(Value::List(items)) => items.as_slice(),
         Some(map) => std::slice::from_ref(map),
     };

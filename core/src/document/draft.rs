@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use super::grammar::Findings;
 use super::{Fault, Value, collect_violations, parse_unvalidated};
-use crate::fleet::adaptive_quorum::allows_adaptive;
 use crate::model::{Attach, Check, Document, NewServers, NoQuorum, Pool, Vip};
 use crate::version::{Feature, LEVEL};
 
@@ -146,6 +145,12 @@ impl Draft {
             complete_checks(&mut pool.checks, items(written, "check"));
         }
     }
+}
+
+/// Whether a valid `document` is also valid with `no_quorum: adaptive`. A named failover set needs an explicit policy,
+/// and VRRP priority 1 leaves no lower one for a holder without a lease.
+fn allows_adaptive(document: &Document) -> bool {
+    !document.has_named_sets() && document.vips.iter().all(|vip| vip.vrrp.priority > 1)
 }
 
 fn complete_checks(checks: &mut [Check], written: &[Value]) {

@@ -1,39 +1,14 @@
-//! Decides when `no_quorum: adaptive` becomes `strict`, and which documents and changes it allows (ADR 0021).
+//! Decides when `no_quorum: adaptive` becomes `strict`, and which changes would weaken it (ADR 0021).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::membership::{Configuration, FEWEST_VOTERS};
+use super::membership::{Configuration, is_redundant};
 use crate::command::AdaptiveStep;
 use crate::failover::policy;
-use crate::model::{Document, Member, NoQuorum, NodeId};
+use crate::model::{Document, NoQuorum, NodeId};
 use crate::state::State;
 use crate::version::Feature;
 use crate::vrrp::no_quorum_fallback::Policy;
-
-/// Whether `strict` survives any one failure with this many voters, of which `directors` are directors.
-#[must_use]
-pub const fn suffices_for_strict(voters: usize, directors: usize) -> bool {
-    voters >= FEWEST_VOTERS && directors >= 2
-}
-
-pub(crate) fn is_redundant<'a>(nodes: impl Iterator<Item = &'a Member> + Clone) -> bool {
-    suffices_for_strict(nodes.clone().count(), nodes.filter(|it| it.is_director()).count())
-}
-
-/// Whether a second director could not probe a group, so that lost adverts alone would give it two holders.
-pub(crate) fn forbids_fallback<'a>(
-    document: &Document,
-    members: impl Iterator<Item = &'a Member>,
-) -> bool {
-    document.has_unprobed_group() && members.filter(|it| it.is_director()).nth(1).is_some()
-}
-
-/// Whether a valid `document` is also valid with `no_quorum: adaptive`. A named failover set needs an explicit policy,
-/// and VRRP priority 1 leaves no lower one for a holder without a lease.
-#[must_use]
-pub fn allows_adaptive(document: &Document) -> bool {
-    !document.has_named_sets() && document.vips.iter().all(|vip| vip.vrrp.priority > 1)
-}
 
 /// Whether the leader is to commit `strict` with these voters, once the cluster version allows it.
 #[must_use]

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::doctor::is_global;
 use crate::model::Member;
 use crate::state::State;
 use crate::time::Mono;
@@ -98,6 +97,13 @@ impl AddressReporter {
     }
 }
 
+pub(crate) fn is_global(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(v4) => !v4.is_loopback() && !v4.is_link_local(),
+        IpAddr::V6(v6) => !v6.is_loopback() && !v6.is_unicast_link_local(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -154,7 +160,7 @@ mod tests {
         ) -> Option<Vec<IpAddr>> {
             let now = Mono::default().after(Duration::from_secs(second));
             let machine = hosts.into_iter().map(ip).chain([IpAddr::from([127, 0, 0, 1])]);
-            let member = self.state.member(NODE).unwrap();
+            let Some(member) = self.state.member(NODE) else { panic!("the node is a member") };
             let addresses = self.reporter.update(now, &self.state, member, machine)?;
             self.reporter.record_report(now);
             self.commit(Command::Addresses { node: NODE, addresses: addresses.clone() });

@@ -17,6 +17,16 @@ pub const MAX_VOTING_DIRECTORS: usize = 5;
 /// Number of voters needed to tolerate a failure. With fewer directors, real servers vote as witnesses.
 pub(crate) const FEWEST_VOTERS: usize = 3;
 
+/// Whether `strict` survives any one failure with this many voters, of which `directors` are directors.
+#[must_use]
+pub const fn suffices_for_strict(voters: usize, directors: usize) -> bool {
+    voters >= FEWEST_VOTERS && directors >= 2
+}
+
+pub(crate) fn is_redundant<'a>(nodes: impl Iterator<Item = &'a Member> + Clone) -> bool {
+    suffices_for_strict(nodes.clone().count(), nodes.filter(|it| it.is_director()).count())
+}
+
 /// Maximum number of committed entries that a learner may lack when it is promoted. A voter that lags further would
 /// only delay commits.
 pub(crate) const MAX_PROMOTION_LAG: u64 = 64;

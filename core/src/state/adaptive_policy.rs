@@ -2,8 +2,8 @@
 
 use super::State;
 use crate::command::AdaptiveStep;
-use crate::fleet::adaptive_quorum::{forbids_fallback, is_redundant};
-use crate::model::{Document, NoQuorum};
+use crate::fleet::membership::is_redundant;
+use crate::model::{Document, Member, NoQuorum};
 use crate::vrrp::no_quorum_fallback::Policy;
 
 /// The replicated part of `no_quorum: adaptive`.
@@ -92,4 +92,9 @@ impl State {
         let rollout = &mut self.adaptive_policy.rollout;
         *rollout = is_strict.then_some(rollout.unwrap_or(new));
     }
+}
+
+/// Whether a second director could not probe a group, so that lost adverts alone would give it two holders.
+fn forbids_fallback<'a>(document: &Document, members: impl Iterator<Item = &'a Member>) -> bool {
+    document.has_unprobed_group() && members.filter(|it| it.is_director()).nth(1).is_some()
 }

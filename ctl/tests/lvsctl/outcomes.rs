@@ -71,11 +71,12 @@ async fn every_command_that_changes_something_admits_an_unknown_outcome() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn plan_warns_if_the_leader_has_not_confirmed_its_revision() {
-    let fleet = Fleet::start().await;
+    let fleet = Fleet::with_document(DOCUMENT).await;
     let (_directory, path) = write_temp_file(DOCUMENT);
     for (stale, revision, expected) in [(false, 4, false), (true, 4, true), (false, 5, true)] {
-        let revisions = vec![v1::Revision { revision, ..Default::default() }];
-        fleet.agent.script.respond(v1::HistoryResponse { stale, revisions, acts: Vec::new() });
+        let document = fleet.agent.recorded.lock().unwrap().last_apply.clone().unwrap().document;
+        let latest = v1::GetResponse { revision, document, stale, ..Default::default() };
+        fleet.agent.script.respond(latest);
         let output = fleet.run(&format!("plan -f {path} -o json")).await;
         let json: serde_json::Value = serde_json::from_str(&output.stdout).unwrap();
         assert_eq!(json["stale"], expected);

@@ -172,6 +172,8 @@ fn normalized_services(document: &Document) -> Vec<NormalizedService> {
             }
             let health_settings = match checks.is_empty() {
                 true => (checks, OnFailure::default(), NewServers::default()),
+                // keepalived has nothing like `auto`.
+                false if *new_servers == NewServers::Auto => (checks, *on_failure, NewServers::Up),
                 false => (checks, *on_failure, *new_servers),
             };
             // A fwmark service is not tied to an address or interface.

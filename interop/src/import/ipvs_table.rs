@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use lvsmesh_core::kernel_diff::{Destination, Method, ServiceKey, ServiceSpec, Table};
 use lvsmesh_core::model::{
-    Encapsulation, Engine, Fleet, Forwarding, Listen, Persistence, Pool, RealServer, Scheduler,
-    SchedulerFlag, Service, TunnelChecksum,
+    Encapsulation, Engine, Fleet, Forwarding, Listen, NoQuorum, Persistence, Pool, RealServer,
+    Scheduler, SchedulerFlag, Service, TunnelChecksum,
 };
 use lvsmesh_proto::v1;
 
@@ -26,7 +26,9 @@ pub(crate) struct ServiceRow {
 /// Builds a draft from the supported services, and reports the others.
 pub(crate) fn build_draft(rows: &[ServiceRow], outcomes: &mut Outcomes) -> Draft {
     let entries = rows.iter().filter_map(|row| row_to_entry(row, outcomes)).collect();
-    Draft { fleet: Fleet::default(), groups: Vec::new(), entries }
+    // A director with such a table keeps serving when the others fail.
+    let fleet = Fleet { no_quorum: NoQuorum::Auto, ..Fleet::default() };
+    Draft { fleet, groups: Vec::new(), entries }
 }
 
 fn row_to_entry(row: &ServiceRow, outcomes: &mut Outcomes) -> Option<Entry> {

@@ -47,25 +47,25 @@ fn spawn_shell_in_terminal(ctl: &Lvsctl, line: &str) -> Child {
 /// Types `input` at once, and leaves the terminal open.
 fn run_shell_in_terminal(ctl: &Lvsctl, line: &str, input: &str) -> CtlOutput {
     let mut child = spawn_shell_in_terminal(ctl, line);
-    let mut keyboard = child.stdin.take().unwrap();
-    keyboard.write_all(input.as_bytes()).unwrap();
-    child.wait_with_output().unwrap().into()
+    let mut keyboard = child.stdin.take().expect("it is piped");
+    keyboard.write_all(input.as_bytes()).expect("the terminal is open");
+    child.wait_with_output().expect("it was started").into()
 }
 
 /// Runs lvsctl in a terminal, and types `answer` after its question.
 #[track_caller]
 fn answer(ctl: &Lvsctl, line: &str, answer: &str) -> CtlOutput {
     let mut child = spawn_shell_in_terminal(ctl, &command_line(ctl, line));
-    let mut keyboard = child.stdin.take().unwrap();
+    let mut keyboard = child.stdin.take().expect("it is piped");
     let mut screen = Vec::new();
     while !screen.ends_with(b"[y/N] ") {
         let mut byte = [0];
-        let is_asking = child.stdout.as_mut().unwrap().read_exact(&mut byte).is_ok();
+        let is_asking = child.stdout.as_mut().expect("it is piped").read_exact(&mut byte).is_ok();
         assert!(is_asking, "{line}: {}", String::from_utf8_lossy(&screen));
         screen.extend(byte);
     }
-    keyboard.write_all(answer.as_bytes()).unwrap();
-    let output = CtlOutput::from(child.wait_with_output().unwrap());
+    keyboard.write_all(answer.as_bytes()).expect("the terminal is open");
+    let output = CtlOutput::from(child.wait_with_output().expect("it was started"));
     CtlOutput { out: String::from_utf8_lossy(&screen).into_owned() + &output.out, ..output }
 }
 

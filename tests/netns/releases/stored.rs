@@ -180,8 +180,8 @@ fn insecure_ctl(lab: &Lab) -> Lvsctl {
 /// comments have the revision, the drains and the overrides.
 fn comments_and_document(printed: &str) -> (String, lvsmesh_core::model::Document) {
     let comments = printed.split_inclusive('\n').filter(|line| line.starts_with('#')).collect();
-    let tree = text::yaml(&Text::decode(printed.into()).unwrap()).unwrap();
-    (comments, lvsmesh_core::document::decode(&tree).unwrap())
+    let tree = text::yaml(&Text::decode(printed.into()).expect("it is text")).expect("it is YAML");
+    (comments, lvsmesh_core::document::decode(&tree).expect("it is a document"))
 }
 
 /// Waits until the fleet has raised its cluster version, and compares its state with the recording `name`.

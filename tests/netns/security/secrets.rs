@@ -80,7 +80,7 @@ fn keys_with(
         match key.kind.object() {
             Some(nested) => found.extend(keys_with(marker, nested, value)),
             None if format!("{value:?}").contains(marker) => {
-                _ = found.insert((object.name, key.name))
+                _ = found.insert((object.name, key.name));
             }
             None => {}
         }
@@ -89,7 +89,7 @@ fn keys_with(
 }
 
 fn assert_every_secret_key_has(marker: &str, document: &str) {
-    let tree = text::yaml(&Text::decode(document.into()).unwrap()).unwrap();
+    let tree = text::yaml(&Text::decode(document.into()).expect("it is text")).expect("it is YAML");
     let declared = SENSITIVE_KEYS.iter().filter(|it| it.2 != Sensitivity::Private);
     let declared: BTreeSet<_> = declared.map(|it| (it.0, it.1)).collect();
     assert_eq!(keys_with(marker, &DOCUMENT, &tree), declared, "plant a secret in each secret key");
@@ -133,10 +133,10 @@ struct Tap {
 impl Tap {
     fn start(node: &Node) -> Self {
         let all_protocols =
-            Protocol::from(i32::from(u16::try_from(libc::ETH_P_ALL).unwrap().to_be()));
+            Protocol::from(i32::from(u16::try_from(libc::ETH_P_ALL).expect("it is small").to_be()));
         let open = || Socket::new(Domain::PACKET, Type::DGRAM, Some(all_protocols));
         let mut socket = node.namespace.run_inside(open).expect("root may open a packet socket");
-        socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+        socket.set_read_timeout(Some(Duration::from_millis(100))).expect("the timeout is valid");
         let stop = Arc::new(AtomicBool::new(false));
         let is_stopped = Arc::clone(&stop);
         let reader = std::thread::spawn(move || {

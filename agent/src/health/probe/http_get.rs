@@ -410,7 +410,8 @@ mod tests {
     async fn host_header_is_capitalized_and_many_response_headers_are_accepted() {
         let (listener, address) = listen().await;
         tokio::spawn(async move {
-            let (mut stream, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+            let (mut stream, mut request) =
+                (listener.accept().await.unwrap().0, Vec::with_capacity(1024));
             stream.read_buf(&mut request).await.unwrap();
             assert!(String::from_utf8_lossy(&request).contains("\nHost: "));
             stream

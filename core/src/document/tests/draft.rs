@@ -79,6 +79,16 @@ fn omitted_keys_never_raise_the_cluster_version() {
 }
 
 #[test]
+fn document_that_is_invalid_with_adaptive_does_not_get_it() {
+    assert_eq!(
+        in_new_fleet(&[("vips.0.vrrp.priority", tree!(1))]).fleet.no_quorum,
+        NoQuorum::Strict
+    );
+    let faults = Draft::read(&file(&[("vips.1.failover_set", "db".into())])).unwrap_err();
+    assert!(faults[0].to_string().contains("no_quorum"), "{faults:?}");
+}
+
+#[test]
 fn silent_udp_check_outlasts_arp_and_a_shorter_one_is_named() {
     let timeouts = |check: Value| -> Vec<Duration> {
         in_new_fleet(&[("pools.0.check", check)]).pools[0]

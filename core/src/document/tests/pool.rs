@@ -71,7 +71,7 @@ fn invalid_pool_check_settings_are_rejected() {
     pools[0].check: expected a map, found the string "tcp"
     pools[0].on_failure: has no effect without a health check; add a `check`, or remove it
     pools[0].on_failure: invalid failure action "quiesce"; expected one of `remove`, `drain`
-    pools[0].new_servers: invalid state "unknown"; expected one of `up`, `down`
+    pools[0].new_servers: invalid state "unknown"; expected one of `up`, `down`, `auto`
     pools[0].slow_start: 1s is outside 5s to 1h
     "#);
 }

@@ -1,8 +1,6 @@
 use super::*;
 use crate::command::Command;
-use crate::document::{decode, encode};
 use crate::fleet::test_fleet::{TestFleet, candidate, document, ids};
-use crate::model::SetName;
 use crate::state::Parts;
 
 /// Commits the leader's steps. Each director has applied what it has stored.
@@ -56,7 +54,7 @@ fn strict_is_reported_once_every_director_has_applied_it_and_stored_the_barrier(
     fleet.matched.extend([(NodeId(2), since), (NodeId(3), 0)]);
     settle(&mut fleet);
     assert_eq!(policies(&fleet), UNCONFIRMED);
-    let lagging = fleet.matched.iter().map(|(id, _)| (*id, since - 1)).collect();
+    let lagging = fleet.matched.keys().map(|id| (*id, since - 1)).collect();
     fleet.matched.insert(NodeId(2), since + 1);
     assert_eq!(next_step(&fleet.state, fleet.config(), &lagging), None);
     settle(&mut fleet);
@@ -115,20 +113,5 @@ fn change_to_adaptive_names_the_policy_that_it_weakens() {
         let found = weakened_policy(&state, &voters, &document(NoQuorum::Adaptive));
         assert_eq!(found, weakened, "{roles}, {current:?}");
         assert_eq!(weakened_policy(&state, &voters, &document(NoQuorum::Auto)), None);
-    }
-}
-
-#[test]
-fn allowed_documents_are_those_that_are_valid_with_adaptive() {
-    let edits: [(fn(&mut Document), bool); 3] = [
-        (|it| it.vips[0].probe = false, true),
-        (|it| it.vips[0].vrrp.priority = 1, false),
-        (|it| it.vips[0].failover_set = SetName::new("db"), false),
-    ];
-    for (edit, is_allowed) in edits {
-        let mut document = document(NoQuorum::Adaptive);
-        edit(&mut document);
-        assert_eq!(allows_adaptive(&document), is_allowed);
-        assert_eq!(decode(&encode(&document)).is_ok(), is_allowed);
     }
 }

@@ -19,10 +19,10 @@ fn settle(fleet: &mut TestFleet) {
         match next_change(fleet.state.members(), fleet.config(), &unavailable) {
             None => return,
             Some(Change::Promote(id)) => {
-                assert!(fleet.learners.remove(&id) && fleet.voters.insert(id))
+                assert!(fleet.learners.remove(&id) && fleet.voters.insert(id));
             }
             Some(Change::Demote(id)) => {
-                assert!(fleet.voters.remove(&id) && fleet.learners.insert(id))
+                assert!(fleet.voters.remove(&id) && fleet.learners.insert(id));
             }
             Some(Change::Remove(id)) => assert!(fleet.voters.remove(&id)),
             Some(other) => panic!("{other}"),

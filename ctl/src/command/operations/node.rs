@@ -1,6 +1,6 @@
 //! `lvsctl node`.
 
-use lvsmesh_core::fleet::adaptive_quorum::suffices_for_strict;
+use lvsmesh_core::fleet::membership::suffices_for_strict;
 use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1;
 use serde::Serialize;

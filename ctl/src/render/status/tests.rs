@@ -519,6 +519,7 @@ fn status_json_has_every_field_of_the_grpc_response() {
     assert_eq!(
         keys(&value),
         sorted(vec![
+            "adaptive_policy",
             "fleet",
             "leader",
             "quorum",

@@ -213,9 +213,12 @@ fn single_file_is_split_only_if_a_backup_has_a_lower_priority_than_a_master() {
         let imported = import_files(&[&text], true);
         assert_passes_strict(&imported);
         assert_eq!(placements(&imported), expected, "{text}");
-        let policy = if expected == together { NoQuorum::Strict } else { NoQuorum::Auto };
         let fleet = &imported.document.fleet;
-        assert_eq!((fleet.no_quorum, fleet.failback), (policy, Failback::Immediate), "{text}");
+        assert_eq!(
+            (fleet.no_quorum, fleet.failback),
+            (NoQuorum::Auto, Failback::Immediate),
+            "{text}"
+        );
         let report = imported.report.text();
         for remark in ["guessed", "`fleet.no_quorum: auto`, which the import has set"] {
             assert_eq!(report.contains(remark), expected != together, "{report}");

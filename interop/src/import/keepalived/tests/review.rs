@@ -48,7 +48,7 @@ fn no_quorum_policy_depends_on_the_number_of_directors() {
         NoQuorum::VrrpFallback
     );
     let single = import_directors(&[&text]);
-    assert_eq!(single.document.fleet.no_quorum, NoQuorum::Strict);
+    assert_eq!(single.document.fleet.no_quorum, NoQuorum::Auto);
     assert!(
         remarks_text(&single).starts_with("a single file does not describe the other directors")
     );

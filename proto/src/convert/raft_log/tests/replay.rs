@@ -117,6 +117,7 @@ fn arb_pool_member() -> impl Strategy<Value = (String, SocketAddr)> {
 
 /// A command template that is resolved against the state in which it is proposed.
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "a test has few steps")]
 enum Step {
     Plain(Command),
     Amend(Document),
