@@ -553,6 +553,7 @@ fn status_json_has_every_field_of_the_grpc_response() {
             "version",
             "warnings",
             "foreign",
+            "declared_down",
             "drift_repaired",
             "last_drift",
             "operations",
