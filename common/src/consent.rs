@@ -2,8 +2,8 @@
 
 use std::io::{self, Write as _};
 
-use rustix::process::getpgrp;
-use rustix::termios::tcgetpgrp;
+use nix::unistd::getpgrp;
+use rustix::termios::{Pid, tcgetpgrp};
 
 /// Why a command must not proceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -18,9 +18,10 @@ pub enum Refusal {
 /// standard error, and no input is waiting. Such input is usually the rest of a pasted script, and is no answer.
 #[must_use]
 pub fn can_ask() -> bool {
-    let own_group = Ok(getpgrp());
-    tcgetpgrp(io::stdin()) == own_group
-        && tcgetpgrp(io::stderr()) == own_group
+    // The group is 0 if its leader is outside this PID namespace, which rustix's `getpgrp` does not allow for.
+    let own_group = Ok(getpgrp().as_raw());
+    tcgetpgrp(io::stdin()).map(Pid::as_raw_pid) == own_group
+        && tcgetpgrp(io::stderr()).map(Pid::as_raw_pid) == own_group
         && rustix::io::ioctl_fionread(io::stdin()) == Ok(0)
 }
 

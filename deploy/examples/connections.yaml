@@ -25,6 +25,7 @@ pools:
   - name: sip
     real_servers:
       - { address: 192.168.3.3, port: 5060 }
+    check: { kind: udp }
 services:
   # Every port of the VIP, each client on one real server.
   - { name: all, vip: web, port: 0, scheduler: wlc, persistence: 5m, persistence_netmask: 255.255.255.0, pool: web }

@@ -96,6 +96,11 @@ impl Linux {
     }
 }
 
+fn interface_names() -> Vec<String> {
+    let Ok(interfaces) = nix::net::if_::if_nameindex() else { return Vec::new() };
+    interfaces.iter().map(|it| it.name().to_string_lossy().into_owned()).collect()
+}
+
 /// Adds the values of those sysctls that exist to `observed`.
 fn read_sysctls(names: BTreeSet<Sysctl>, observed: &mut Observed) -> Result<(), KernelError> {
     for name in names {
@@ -155,7 +160,7 @@ impl Kernel for Linux {
         observed.reply_sysctls = self.find_reply_sysctls(scope, &observed)?;
         let names = &scope.sysctls_to_read(&observed.addresses) | &observed.reply_sysctls;
         read_sysctls(names, &mut observed)?;
-        read_sysctls(site_sysctls(&observed), &mut observed)?;
+        read_sysctls(site_sysctls(&observed, interface_names), &mut observed)?;
         if observed.sysctls.get(&Sysctl(IPV6_FORWARDING_SYSCTL.to_owned())) == Some(&0) {
             let uplinks = ipv6_uplinks::read().map_err(|error| {
                 KernelError::from_io("list", "the IPv6 routes and addresses".to_owned(), &error)

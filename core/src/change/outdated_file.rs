@@ -8,17 +8,14 @@ use crate::document::{self, Value};
 use crate::model::Document;
 use crate::state::State;
 
-/// The start of the request ID of a change that applies a file. A revision does not record which command made it.
-pub const FILE_REQUEST_PREFIX: &str = "file-";
-
 /// The keys that identify an entry of a list: an object's name, or a real server's address and port.
 const IDENTIFYING_KEYS: [&str; 3] = ["name", "address", "port"];
 
 /// A document's values by their paths.
 type Leaves = BTreeMap<Vec<String>, Value>;
 
-/// Describes the changes after revision `base` that `file` would undo or overwrite, the newest first. The files that
-/// `author` has applied do not count, because they are earlier versions of this one.
+/// Describes the changes after revision `base` that `file` would undo or overwrite, the newest first. The changes by
+/// `author` whose request IDs start with `file_prefix` do not count, because they are earlier versions of this file.
 ///
 /// Returns `None` if the history does not have `base`.
 #[must_use]
@@ -27,13 +24,15 @@ pub fn undone_changes(
     base: u64,
     file: &Document,
     author: &str,
+    file_prefix: &str,
 ) -> Option<Vec<String>> {
     let oldest = state.history().summaries().map(|it| it.revision).min().unwrap_or(1);
     if base > state.revision() || base.max(1) < oldest {
         return None;
     }
     let own_files = state.idempotency_cache().all().filter(|it| {
-        it.author == author && it.request.starts_with(FILE_REQUEST_PREFIX) && !it.unchanged
+        let is_file = !file_prefix.is_empty() && it.request.starts_with(file_prefix);
+        it.author == author && is_file && !it.unchanged
     });
     let own_files: BTreeSet<u64> = own_files.map(|it| it.revision).collect();
     if (base + 1..=state.revision()).all(|it| own_files.contains(&it)) {
@@ -143,7 +142,7 @@ mod tests {
     }
 
     fn undone_by_ann(state: &State, base: u64, servers: &[u8]) -> Option<Vec<String>> {
-        undone_changes(state, base, &pool(servers), "ann")
+        undone_changes(state, base, &pool(servers), "ann", "file-")
     }
 
     #[test]

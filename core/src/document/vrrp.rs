@@ -272,7 +272,7 @@ pub(super) fn validate_no_quorum_priority(document: &Document, findings: &mut Fi
                     format!("vips[{index}].vrrp.priority"),
                     format!("{message} under `no_quorum: {policy}`"),
                 )
-                .hint("without a quorum, a holder advertises a priority below this one, so it must be at least 2")
+                .hint("without a quorum, a holder advertises a priority below this one, so it must be at least 2 unless `no_quorum` is `strict`")
                 .depends_on(["fleet.no_quorum".to_owned()]);
         }
     }

@@ -73,8 +73,9 @@ pub(super) fn summarize_names(names: &[&str]) -> String {
 pub fn strict_pair_warning(document: &Document) -> (&'static str, &'static str) {
     let warning = "fleet.no_quorum: two voters lose quorum when one fails, and under `strict` the VIPs then go down \
                    (a clean stop is safe)";
-    let remedy = if document.fleet.no_quorum == NoQuorum::Adaptive || document.has_unprobed_group()
-    {
+    let remedy = if document.vips.iter().any(|vip| vip.vrrp.priority == 1) {
+        "add a third voter, or raise `vrrp.priority` above 1 and run `lvsctl fleet set no_quorum=adaptive`"
+    } else if document.fleet.no_quorum == NoQuorum::Adaptive || document.has_unprobed_group() {
         "add a third voter, or run `lvsctl fleet set no_quorum=auto`, which allows two holders if the client network \
          is partitioned, or if adverts for an unprobed VIP group are lost"
     } else {

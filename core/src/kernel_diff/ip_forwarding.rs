@@ -70,6 +70,9 @@ pub struct NatReplies {
     pub servers: Arc<BTreeSet<IpAddr>>,
     /// The interfaces of the services' gateway groups.
     pub gateways: BTreeSet<(Family, String)>,
+    /// The interfaces of the services' VIP groups, unless a service has source NAT. Without that, a server behind the
+    /// default gateway there cannot send its replies through the director.
+    pub outer_interfaces: BTreeSet<String>,
     /// The VIP groups' routes in the main table. A standby lacks them, but must be prepared for them.
     pub holder_routes: Vec<VipRoute>,
 }
@@ -105,10 +108,19 @@ impl NatReplies {
             };
             routes.entry(route.to.trunc()).or_default().extend(interfaces);
         }
+        let mut specific_routes = routes.clone();
+        specific_routes.retain(|destination, _| destination.prefix_len() > 0);
         let mut interfaces = self.gateways.clone();
         for family in Family::ALL {
             let servers = self.servers.iter().copied().filter(|it| Family::of(*it) == family);
-            let names = interfaces_towards(&routes, servers);
+            let mut names = interfaces_towards(&routes, servers.clone());
+            // A mistyped address matches the default route, and must not open the clients' interface.
+            let specific = interfaces_towards(&specific_routes, servers);
+            if !specific.is_empty() {
+                names.retain(|name| {
+                    specific.contains(name) || !self.outer_interfaces.contains(name)
+                });
+            }
             interfaces.extend(names.into_iter().map(|name| (family, name)));
         }
         interfaces
@@ -143,14 +155,17 @@ pub fn reply_sysctls(
     interfaces.iter().map(sysctl).collect()
 }
 
-/// Returns the further sysctls that show what the site has set, given those that a plan names.
-#[must_use]
-pub fn site_sysctls(observed: &Observed) -> BTreeSet<Sysctl> {
+/// Returns the further sysctls that show what the site has set, given those that a plan names. `list_interfaces`
+/// is called only before lvsmesh turns on a global sysctl.
+pub fn site_sysctls(
+    observed: &Observed,
+    list_interfaces: impl Fn() -> Vec<String>,
+) -> BTreeSet<Sysctl> {
     let mut names = BTreeSet::new();
     for family in Family::ALL {
         if observed.sysctls.get(&family.global_sysctl()) == Some(&0) {
-            let interfaces = observed.addresses.iter().map(|it| it.interface.as_str());
-            names.extend(interfaces.chain(["default"]).map(|it| family.interface_sysctl(it)));
+            let interfaces = list_interfaces().into_iter().chain(["default".to_owned()]);
+            names.extend(interfaces.map(|it| family.interface_sysctl(&it)));
         }
     }
     if observed.sysctls.keys().any(|name| Family::Ipv4.is_interface_sysctl(name)) {

@@ -166,6 +166,7 @@ pub(super) fn nat_settings(
     let document = state.document();
     let mut sysctls = BTreeMap::new();
     let (mut servers, mut gateways) = (BTreeSet::new(), BTreeSet::new());
+    let mut outer_interfaces = BTreeSet::new();
     for (index, service) in document.services.iter().enumerate() {
         let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
         let pools = || document_index.pool_and_sorry_pools(pool);
@@ -176,6 +177,7 @@ pub(super) fn nat_settings(
         if service.source_nat {
             require(CONNTRACK_SYSCTL.into(), 1);
         }
+        outer_interfaces.insert(vip.interface.clone());
         let gateway_group = service.gateway.as_ref().and_then(|name| document.vip(name));
         let families: BTreeSet<Family> = service.served(vip).map(Family::of).collect();
         if families.contains(&Family::Ipv4) {
@@ -203,6 +205,10 @@ pub(super) fn nat_settings(
         .flat_map(|vip| vip.holder_routes(&[]))
         .filter(|route| route.table == MAIN_TABLE && !route.blackhole)
         .collect();
-    let replies = NatReplies { servers: Arc::new(servers), gateways, holder_routes };
+    if servers.is_empty() || document.services.iter().any(|service| service.source_nat) {
+        outer_interfaces.clear();
+    }
+    let replies =
+        NatReplies { servers: Arc::new(servers), gateways, outer_interfaces, holder_routes };
     NatSettings { sysctls, replies }
 }

@@ -70,6 +70,8 @@ impl Interfaces {
             .iter()
             .map(|(family, name)| (*family, self.local(name).to_owned()))
             .collect();
+        replies.outer_interfaces =
+            replies.outer_interfaces.iter().map(|name| self.local(name).to_owned()).collect();
         for name in replies.holder_routes.iter_mut().flat_map(|route| &mut route.interface) {
             *name = self.local(name).to_owned();
         }

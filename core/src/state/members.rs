@@ -52,12 +52,11 @@ impl State {
                 // Otherwise it would undo its setup until it has reported them again.
                 reported.clone_from(self.reported_addresses(old.id));
             }
-            let machine = Member { addresses: self.machine_addresses(&old), ..old };
-            self.remove_member(machine.id);
+            self.remove_member(old.id);
             if self.rules().reports_replacements {
-                self.emit_replacement(&machine, &candidate);
+                self.emit_replacement(&old, &candidate);
                 if !is_same_machine {
-                    self.vacate_addresses(&machine);
+                    self.vacate_addresses(&old);
                 }
             }
         }
@@ -112,7 +111,6 @@ impl State {
         if self.members.len() == 1 {
             return Err(Rejection::LastVoter { name });
         }
-        let member = Member { addresses: self.machine_addresses(&member), ..member };
         self.remove_member(member.id);
         self.adapt_policy_to_removal();
         self.routes.drains.remove(&name);

@@ -168,7 +168,9 @@ impl Control for MockAgent {
             document: applied.document,
             ..Default::default()
         });
-        self.respond(request, response.unwrap_or_default()).await
+        let cluster_version = lvsmesh_core::version::OLDEST;
+        let response = v1::GetResponse { cluster_version, ..response.unwrap_or_default() };
+        self.respond(request, response).await
     }
 
     type WatchTrafficStream =

@@ -160,6 +160,13 @@ fn file_that_would_undo_a_later_change_needs_consent() {
             ctl.apply_without_consent(&with_vrid(vrid), &["-m", "add more"]).expect_success();
     }
 
+    let file = ctl.directory.join("colleague.yaml");
+    std::fs::write(&file, with_vrid("70")).unwrap();
+    let mut colleague = ctl.command(&["apply", "-f", &file.to_string_lossy()]);
+    colleague.env("SUDO_USER", "colleague");
+    let output = ctl.namespace.run_inside(|| colleague.output()).unwrap();
+    assert_needs_consent(&output.into(), "vips/web");
+
     succeed(&ctl, "pool add api check.kind=tcp -m later");
     let refused = ctl.apply_without_consent(&with_vrid("63"), &[]);
     assert_needs_consent(&refused, "pools/api");
@@ -172,6 +179,28 @@ fn file_that_would_undo_a_later_change_needs_consent() {
     succeed(&ctl, "pool add api check.kind=tcp");
     let _chosen =
         ctl.apply_without_consent(&succeed(&ctl, "get --revision 1"), &[]).expect_success();
+}
+
+#[test]
+fn harmless_changes_need_no_option_in_parallel_or_in_a_container() {
+    let cluster = Cluster::start_fleet("strict", Topology::Pair);
+    let ctl = cluster.ctl(LVS_1.0);
+    succeed(&ctl, "pool add web check.kind=tcp");
+    succeed(&ctl, "service add http vip=web port=80 pool=web --yes");
+    std::thread::scope(|scope| {
+        // No machine has these addresses, so each command tries its change for seconds.
+        for host in 51..59 {
+            let line = format!("realserver add 192.168.3.{host}:80 --pool web");
+            let ctl = &ctl;
+            scope.spawn(move || succeed(ctl, &line));
+        }
+    });
+
+    // The leader of the process group is outside this namespace.
+    let mut contained = Command::new("unshare");
+    contained.args(["--pid", "--fork", "sh", "-c", &command_line(&ctl, "pool add db check=none")]);
+    let output = ctl.namespace.run_inside(|| contained.output()).unwrap();
+    let _added = CtlOutput::from(output).expect_success();
 }
 
 #[test]

@@ -20,7 +20,7 @@ fn pair_survives_its_standby_and_is_strict_while_it_has_a_third_voter() {
     cluster.wait_for_output(B, "status", 0, "policy    strict");
     let removed = cluster.ctl(A).run(&["node", "remove", RS_1.0, "--yes"]).expect_success();
     assert!(removed.contains("`vrrp-fallback` again"), "{removed}");
-    cluster.wait_for_output(A, "vip status", 0, "adaptive: `vrrp-fallback`");
+    cluster.wait_for_output(A, "vip status -o wide", 0, "adaptive: `vrrp-fallback`");
 
     let _changed = cluster.ctl(A).run(&["fleet", "set", "no_quorum=strict"]).expect_success();
     let adaptive = cluster.document().to_yaml();

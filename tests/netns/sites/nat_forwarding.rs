@@ -56,7 +56,7 @@ fn director_routes_inwards_only_if_the_document_asks_for_it() {
     let _servers = [RS_1.0, CLIENT.0].map(|name| Echo::start(lab.node(name)));
     let fleet = Fleet::start_on(lab, &Options { without_witness: true, ..Options::default() });
     let apply = |document: Document| {
-        let _applied = fleet.ctl.apply(&document.to_yaml(), &["--yes"]).expect_success();
+        let _applied = fleet.ctl.apply(&document.to_yaml(), &[]).expect_success();
     };
     wait_for_forwarding(&fleet, false, false);
 

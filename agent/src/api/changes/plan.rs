@@ -197,9 +197,10 @@ async fn plan_for_clients(
         let mut undone = Some(Vec::new());
         // The comparison would let a lower role guess secrets.
         if let Some(base) = request.file_revision.filter(|_| context.role >= OperatorRole::Editor) {
-            let author = context.author.clone();
-            let job =
-                move |state: &State, file: &Document| undone_changes(state, base, file, &author);
+            let (author, prefix) = (context.author.clone(), request.file_request_prefix.clone());
+            let job = move |state: &State, file: &Document| {
+                undone_changes(state, base, file, &author, &prefix)
+            };
             undone = document_jobs::compare(&state, &document, job).await;
         }
         let change = Change { state: &state, document, expected_revision, context, try_with };

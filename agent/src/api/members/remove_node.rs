@@ -222,9 +222,11 @@ fn pools_listing_node(state: &State, name: &str) -> Vec<String> {
     let Some(member) = state.member_by_name(name).filter(|member| member.is_real_server()) else {
         return Vec::new();
     };
-    let addresses = state.machine_addresses(member);
     let lists_node = |pool: &&Pool| {
-        state.real_servers(pool).iter().any(|real_server| addresses.contains(&real_server.address))
+        state
+            .real_servers(pool)
+            .iter()
+            .any(|real_server| member.addresses.contains(&real_server.address))
     };
     state.document().pools.iter().filter(lists_node).map(|pool| pool.name.clone()).collect()
 }

@@ -296,7 +296,15 @@ pub(crate) fn resolve_target(state: &State, target: &str) -> Result<Vec<Place>, 
     let member = state
         .member_by_name(target)
         .ok_or_else(|| CallError::UnknownNode { name: target.to_owned() })?;
-    Ok(state.machine_addresses(member).into_iter().map(Place::all_ports).collect())
+    let mut addresses = state.machine_addresses(member);
+    // Another member may have come to report an address since this node's drain or override began.
+    let marked = state.drains().map(|(it, _)| it).chain(state.overrides().map(|(it, _)| it));
+    for address in marked.map(|place| place.address) {
+        if state.reported_addresses(member.id).contains(&address) && !addresses.contains(&address) {
+            addresses.push(address);
+        }
+    }
+    Ok(addresses.into_iter().map(Place::all_ports).collect())
 }
 
 /// If `target` is a node, keeps only the addresses with which it has joined. A machine that drains itself has no
@@ -478,6 +486,23 @@ mod tests {
             "",
         );
         assert!(matches!(own, Err(CallError::NotOwn { .. })));
+    }
+
+    #[test]
+    fn undrain_covers_an_address_that_another_member_has_reported_since_the_drain() {
+        let mut fleet = TestFleet::new();
+        let moving = Place::all_ports([198, 51, 100, 3].into());
+        let report = |fleet: &mut TestFleet, name: &str| {
+            let node = fleet.state.member_by_name(name).unwrap().id;
+            fleet.apply_command(Command::Addresses { node, addresses: [moving.address].into() });
+        };
+        report(&mut fleet, "web-1");
+        let places = resolve_target(&fleet.state, "web-1").unwrap();
+        let (author, message) = (String::new(), String::new());
+        let drain = Some(Drain { author, unix_ms: 0, message, for_reboot: false });
+        fleet.apply_command(Command::Drain { places, drain });
+        report(&mut fleet, "lvs-2");
+        assert!(resolve_target(&fleet.state, "web-1").unwrap().contains(&moving));
     }
 
     #[test]

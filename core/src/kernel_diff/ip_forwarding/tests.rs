@@ -54,6 +54,22 @@ fn replies_arrive_on_the_interfaces_of_the_most_specific_route() {
 }
 
 #[test]
+fn mistyped_server_does_not_open_the_clients_interface() {
+    let routes = RouteInterfaces::from([("0.0.0.0/0".parse().unwrap(), ["outer".into()].into())]);
+    let opened = |servers: &[&str], outer: &[&str]| -> Vec<String> {
+        let replies = NatReplies {
+            servers: Arc::new(servers.iter().map(|it| it.parse().unwrap()).collect()),
+            outer_interfaces: outer.iter().map(|it| (*it).to_owned()).collect(),
+            ..NatReplies::default()
+        };
+        replies.interfaces(routes.clone(), &addresses()).into_iter().map(|(_, it)| it).collect()
+    };
+    assert_eq!(opened(&["10.0.0.3", "100.0.0.4"], &["outer"]), ["inner"]);
+    assert_eq!(opened(&["100.0.0.4"], &["outer"]), ["outer"], "no server is elsewhere");
+    assert_eq!(opened(&["10.0.0.3", "100.0.0.4"], &[]), ["inner", "outer"], "with source NAT");
+}
+
+#[test]
 fn ipv6_needs_global_forwarding_only_without_force_forwarding() {
     let interfaces = Family::ALL.map(|family| (family, "inner".to_owned())).into();
     let names = |has_force_forwarding| -> Vec<String> {
@@ -102,7 +118,7 @@ impl Director {
             reply_sysctls: reply_sysctls.clone(),
             ..Observed::default()
         };
-        let site = site_sysctls(&observed);
+        let site = site_sysctls(&observed, || INTERFACES.map(str::to_owned).into());
         observed.sysctls.extend(site.iter().filter_map(read));
         observed
     }

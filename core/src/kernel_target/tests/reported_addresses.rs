@@ -89,15 +89,12 @@ fn each_address_has_a_tunnel_whose_name_ignores_unused_addresses() {
 }
 
 #[test]
-fn address_survives_a_rejoin_and_leaves_with_its_node() {
+fn address_survives_a_rejoin_and_stays_in_service_after_a_removal() {
     let mut fleet = fleet_with_servers(&[32], Forwarding::Dr);
     let join = || Command::Admit(candidate("web-1", 3, &[Role::RealServer]));
     report(&mut fleet, WEB_1, &[32]);
     fleet.run_command(join());
     assert!(has_vip(&fleet, NodeId(4)));
     fleet.run_command(Command::Remove { name: "web-1".into(), vacates: true });
-    assert!(fleet.state.has_left(ip(32)));
-    fleet.run_command(join());
-    report(&mut fleet, NodeId(5), &[32]);
-    assert!(!fleet.state.has_left(ip(32)));
+    assert!(!fleet.state.has_left(ip(32)), "it may have moved to another machine");
 }

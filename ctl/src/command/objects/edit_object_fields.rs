@@ -225,16 +225,23 @@ pub(crate) fn add_object(
         objects.push(object);
         Ok(())
     })?;
-    // A service that is added later cannot tell an omitted `check` from `none`.
-    let omits_check = kind == POOL && !settings.iter().any(|it| it.is_for("check"));
-    let added = changed.pools.iter().enumerate().next_back().filter(|_| omits_check);
-    match added.and_then(|(index, pool)| document::missing_check_fault(index, pool)) {
-        Some(fault) => {
-            Err(Failure::new(Exit::Failed, format!("{}: {}", fault.path, fault.message))
-                .with_hint("add a setting such as check.kind=tcp, or check=none"))
-        }
-        None => Ok(changed),
+    if kind == POOL && !settings.iter().any(|it| it.is_for("check") && it.value.is_some()) {
+        require_check(&changed, name)?;
     }
+    Ok(changed)
+}
+
+/// Refuses a pool that omits `check`, because a service that is added later could not tell that from `none`.
+fn require_check(document: &Document, name: &str) -> Result<(), Failure> {
+    let pool = document.pools.iter().enumerate().find(|(_, pool)| pool.name == name);
+    let unchecked = pool.filter(|(_, pool)| pool.checks.is_empty());
+    let Some(fault) =
+        unchecked.and_then(|(index, pool)| document::missing_check_fault(index, pool))
+    else {
+        return Ok(());
+    };
+    Err(Failure::new(Exit::Failed, format!("{}: {}", fault.path, fault.message))
+        .with_hint("add a setting such as check.kind=tcp, or check=none"))
 }
 
 fn set_fleet_fields(
@@ -262,12 +269,8 @@ fn set_object_fields(
 ) -> Result<Document, Failure> {
     let mut changed = with_changed_list(document, cluster_version, kind, |objects| {
         let index = find_object_index(objects, kind, name)?;
-        // This key is valid only with a check, and is present even if the operator has never set it.
-        let ends_checks = |it: &Setting| {
-            it.key_path == ["check"] && it.value().is_none_or(|value| *value == NO_CHECK.into())
-        };
-        if settings.iter().any(ends_checks) {
-            Setting::clearing("new_servers").apply_to(&mut objects[index])?;
+        for key in settings.iter().flat_map(Setting::outdated_keys) {
+            Setting::clearing(key).apply_to(&mut objects[index])?;
         }
         let is_routed = kind == VIP && document.routed().any(|vip| vip.name == name);
         for setting in settings {
@@ -287,8 +290,11 @@ fn set_object_fields(
     // The group omits `keep_prefix: false` while it has no effect, which does not ask for the default.
     if kind == VIP && !settings.iter().any(|it| it.is_for("keep_prefix")) {
         for (new, old) in changed.vips.iter_mut().zip(&document.vips) {
-            new.keep_prefix = old.keep_prefix;
+            new.keep_prefix &= old.keep_prefix;
         }
+    }
+    if kind == POOL && settings.iter().any(|it| it.key_path == ["check"] && it.value.is_none()) {
+        require_check(&changed, name)?;
     }
     Ok(changed)
 }
@@ -431,6 +437,21 @@ impl Setting {
 
     fn clearing(key: &str) -> Self {
         Self { value: None, ..Self::new(key, Value::Null) }
+    }
+
+    /// Returns the keys whose stored values this setting would make invalid, and which may only have been defaults.
+    fn outdated_keys(&self) -> &'static [&'static str] {
+        let is =
+            |key: &str, value: Value| self.key_path.join(".") == key && self.value == Some(value);
+        if is("check", NO_CHECK.into()) || (self.key_path == ["check"] && self.value.is_none()) {
+            &["new_servers"]
+        } else if is("attach", "responder".into()) {
+            &["keep_prefix"]
+        } else if is("vrrp.virtual_mac", true.into()) {
+            &["attach", "keep_prefix"]
+        } else {
+            &[]
+        }
     }
 
     pub(crate) const fn value(&self) -> Option<&Value> {

@@ -258,6 +258,9 @@ fn render_result(response: &v1::ApplyResponse, adverts: &str, coexist: Coexist) 
     for change in changes {
         text += &format!("  {change}\n");
     }
+    if response.confirms > 0 {
+        text += &format!("warning: this has confirmed revision {}\n", response.confirms);
+    }
     text += &match coexist {
         Coexist::Contest => format!("{adverts}, and has the VIPs\n"),
         Coexist::Yield => {

@@ -4,25 +4,33 @@ use lvsmesh_tests::Fleet;
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{LVS_2, RS_1};
 use lvsmesh_tests::fleet::{Options, reference_lab};
+use nix::sys::signal::Signal;
 
 use super::{document, previous_release, run_json};
 
 #[test]
 fn previous_client_works_with_these_agents() {
-    assert_clients_work_alike(&Options::default());
+    // Created by the previous release, so that the cluster version is one that its client knows.
+    let options = Options { release_directory: Some(previous_release()), ..Options::default() };
+    let mut fleet = Fleet::start_on(reference_lab(), &options);
+    for name in super::NODES {
+        let agent = fleet.agent_mut(name);
+        agent.stop_with(Signal::SIGTERM);
+        agent.set_release(None);
+        agent.start();
+        fleet.wait_until_converged();
+    }
+    assert_clients_work_alike(&fleet);
 }
 
 #[test]
 fn this_client_works_with_the_previous_agents() {
-    assert_clients_work_alike(&Options {
-        release_directory: Some(previous_release()),
-        ..Options::default()
-    });
+    let options = Options { release_directory: Some(previous_release()), ..Options::default() };
+    assert_clients_work_alike(&Fleet::start_on(reference_lab(), &options));
 }
 
 /// Changes the fleet with each client in turn, and compares what both then print.
-fn assert_clients_work_alike(options: &Options) {
-    let fleet = Fleet::start_on(reference_lab(), options);
+fn assert_clients_work_alike(fleet: &Fleet) {
     // That node is not the leader, so the calls are forwarded.
     let current = fleet.ctl_via(RS_1.0);
     let previous = Lvsctl { release_directory: Some(previous_release()), ..current.clone() };

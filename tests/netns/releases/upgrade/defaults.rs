@@ -36,7 +36,7 @@ fn old_defaults_stay_until_a_file_that_omits_them_is_applied() {
     assert_get_and_apply_change_nothing(&current);
     assert_get_and_apply_change_nothing(&previous);
     let before = plan();
-    for change in ["sync.id 0 ->", "keep_prefix false -> true", "check.timeout 3s -> 5s"] {
+    for change in ["-> eth0 id 149", "keep_prefix false -> true", "check.timeout 3s -> 5s"] {
         assert!(before.contains(change), "{change}: {before}");
     }
     assert!(!named_values.iter().any(|it| before.contains(it)), "{before}");

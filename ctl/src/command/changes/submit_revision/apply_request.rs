@@ -1,8 +1,9 @@
 //! The request that submits a document to the leader, and its command-line options.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use lvsmesh_core::change::outdated_file::FILE_REQUEST_PREFIX;
 use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 
@@ -40,6 +41,10 @@ pub(crate) struct ChangeOptions {
     /// Set for `lvsctl rollback`, which is the remedy for an outage and so is never held up.
     #[arg(skip)]
     pub(crate) is_rollback: bool,
+
+    /// Whether this command has tried its change. The copies for its retries share the value.
+    #[arg(skip)]
+    pub(crate) was_tried: Arc<AtomicBool>,
 
     /// Set if the change comes from a file.
     #[arg(skip)]
@@ -113,7 +118,7 @@ impl ChangeRequest {
         let confirm_within = self.change_options.confirm_within;
         let mut id = new_request_id();
         if self.change_options.file.is_some() && !id.is_empty() {
-            id.insert_str(0, FILE_REQUEST_PREFIX);
+            id.insert_str(0, &file_request_prefix());
         }
         let request = v1::ApplyRequest {
             document: Some(v1::Document::from(&self.document)),
@@ -149,6 +154,18 @@ impl ChangeRequest {
 pub(crate) fn new_request_id() -> String {
     let uuid = std::fs::read_to_string("/proc/sys/kernel/random/uuid").unwrap_or_default();
     uuid.trim().to_owned()
+}
+
+/// Returns the start of the request ID of a change that applies a file. A revision does not record which command made
+/// it, and everybody who is root on a director is the same author, so the prefix includes the login name.
+pub(super) fn file_request_prefix() -> String {
+    const MAX_NAME_LEN: usize = 20;
+
+    let login = ["SUDO_USER", "USER"].into_iter().find_map(|name| std::env::var(name).ok());
+    let login = login.unwrap_or_default();
+    let name: String =
+        login.chars().filter(char::is_ascii_alphanumeric).take(MAX_NAME_LEN).collect();
+    format!("file-{name}-")
 }
 
 /// Returns `USER@HOST`. Agents trust it only if the client has no certificate.

@@ -1,9 +1,12 @@
 //! The checks before a change is sent: `--max-delete`, `--refuse-outage`, and consent to whatever harm its plan shows.
 
+use std::sync::atomic::Ordering;
+
 use lvsmesh_common::consent::can_ask;
 use lvsmesh_proto::v1;
 
 use super::ChangeRequest;
+use super::apply_request::file_request_prefix;
 use super::drain_before_removal::is_pending_only_for_its_drain;
 use super::removals::{MAX_UNASKED_REMOVALS, RemovalCounts};
 use crate::client::Client;
@@ -32,26 +35,25 @@ impl ChangeRequest {
     ) -> Result<Option<u64>, Failure> {
         let options = &self.change_options;
         let needs_consent = !options.dry_run && !options.yes && !options.is_rollback;
-        let is_tried = needs_consent || options.refuse_outage;
-        let plan = async {
-            match options.is_rollback && !options.refuse_outage && !options.dry_run {
-                true => Ok(None),
-                false => self.plan(client, is_tried).await,
-            }
+        let counts_removals = needs_consent || options.max_delete.is_some();
+        let fetched = match base {
+            None if counts_removals => Some(self.fetch_leaders_revision(client).await?),
+            None | Some(_) => None,
         };
-        let count = |base: &DesiredState| {
-            (Some(base.revision), RemovalCounts::between(&base.document, &self.document))
+        let base = base.or(fetched.as_ref()).filter(|_| counts_removals);
+        let removals = base.map(|it| RemovalCounts::between(&it.document, &self.document));
+        let removals = removals.unwrap_or_default();
+        // A 0.9.0 leader reports no cluster version, and its probes can overload the real servers.
+        let can_try = base.is_some_and(|it| it.cluster_version > 0);
+        // Trying takes seconds, in which the next conflict would arise.
+        let is_retry = options.was_tried.load(Ordering::Relaxed);
+        let is_tried = options.refuse_outage || (needs_consent && can_try && !is_retry);
+        let plan = match options.is_rollback && !options.refuse_outage && !options.dry_run {
+            true => None,
+            false => self.plan(client, is_tried).await?,
         };
-        let removals = async {
-            match base {
-                _ if !needs_consent && options.max_delete.is_none() => Ok(None),
-                Some(base) => Ok(Some(count(base))),
-                None => self.fetch_leaders_revision(client).await.map(|base| Some(count(&base))),
-            }
-        };
-        let (plan, removals) = tokio::try_join!(plan, removals)?;
-        let (counted_revision, removals) = removals.unwrap_or_default();
-        let planned_revision = plan.as_ref().filter(|_| is_tried).map(|it| it.revision);
+        let is_decisive = needs_consent || options.refuse_outage;
+        let planned_revision = plan.as_ref().filter(|_| is_decisive).map(|it| it.revision);
         let plan = plan.unwrap_or_default();
 
         if let Some(limit) = options.max_delete {
@@ -69,7 +71,8 @@ impl ChangeRequest {
                 print_stderr(&line);
             }
         }
-        Ok(planned_revision.into_iter().chain(counted_revision).min())
+        options.was_tried.fetch_or(is_tried, Ordering::Relaxed);
+        Ok(planned_revision.into_iter().chain(base.map(|it| it.revision)).min())
     }
 
     async fn harms(
@@ -192,6 +195,7 @@ impl ChangeRequest {
             try_change,
             unverified_author: super::local_author(),
             file_revision: self.change_options.file_revision(),
+            file_request_prefix: file_request_prefix(),
             ..v1::PlanRequest::default()
         };
         super::check_request_len(&request)?;

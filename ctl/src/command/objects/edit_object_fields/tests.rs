@@ -133,6 +133,17 @@ fn defaults_apply_only_to_new_objects_and_cleared_keys() {
 }
 
 #[test]
+fn defaults_of_a_new_group_do_not_block_a_later_edit() {
+    let keys = parse_settings(&["addresses=[203.0.113.5/29]", "interface=eth1", "vrrp.vrid=52"]);
+    let added = add_object(&sample_document(), LEVEL, VIP, "mail", &keys).unwrap();
+    assert!(added.vips[1].keep_prefix);
+    for argument in ["attach=responder", "vrrp.virtual_mac=true"] {
+        let edited = set_object_fields(&added, LEVEL, VIP, "mail", &parse_settings(&[argument]));
+        assert_eq!(edited.unwrap().vips[1].attach, Attach::Responder, "{argument}");
+    }
+}
+
+#[test]
 fn new_pool_needs_a_check_or_none() {
     let add = |argument| {
         add_object(&sample_document(), LEVEL, POOL, "mail", &parse_settings(&[argument]))
@@ -141,4 +152,6 @@ fn new_pool_needs_a_check_or_none() {
     for argument in ["check=none", "check.kind=tcp", "discovery.consul.service=mail"] {
         assert!(add(argument).is_ok(), "{argument}");
     }
+    let (checked, clear) = (add("check.kind=tcp").unwrap(), parse_settings(&["check="]));
+    assert!(set_object_fields(&checked, LEVEL, POOL, "mail", &clear).is_err());
 }

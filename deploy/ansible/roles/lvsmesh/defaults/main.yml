@@ -15,7 +15,7 @@ lvsmesh_allow_untracked_director: false
 lvsmesh_name: "{{ inventory_hostname_short | lower }}"
 # Where other nodes reach this one: an IP address, or a DNS name of one of its addresses.
 lvsmesh_address: "{{ ansible_host }}"
-# Further IP addresses by which pools list this machine, such as its IPv6 address.
+# Further IP addresses to register, such as its IPv6 address, so that the agent's reports also apply to them.
 lvsmesh_extra_addresses: []
 # All directors and real servers of the fleet, whether or not the play includes them.
 lvsmesh_directors: "{{ groups['lvsmesh_directors'] }}"
