@@ -191,7 +191,7 @@ fn invalid_priority_and_arbiters_for_no_quorum_fallback_are_rejected() {
     let low_priority = [("fleet.no_quorum", tree!("auto")), ("vips.0.vrrp.priority", tree!(1))];
     let arbiters = tree!(["192.0.2.1", "192.0.2.1", "192.0.2.100", "127.0.0.1"]);
     assert_snapshot!(faults_after(&low_priority) + "\n" + &faults_after(&[("vips.0.arbiters", arbiters)]), @r#"
-    vips[0].vrrp.priority: 1 is outside 2 to 254 under `no_quorum: auto`; without a quorum, a holder advertises a priority below this one, so it must be at least 2
+    vips[0].vrrp.priority: 1 is outside 2 to 254 under `no_quorum: auto`; without a quorum, a holder advertises a priority below this one, so it must be at least 2 unless `no_quorum` is `strict`
     vips[0].arbiters[1]: 192.0.2.1 is listed twice
     vips[0].arbiters[2]: 192.0.2.100 is an address of VIP group `web`; use a router or another host outside the fleet
     "#);
