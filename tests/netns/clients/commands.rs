@@ -51,7 +51,7 @@ const COMMAND_LINES: &str = "
     ! vip add more addresses=[192.168.3.110] interface=eth0 vrrp.vrid=53
     vip set mail vrrp.vrid=53 --wait
     ! vip set mail vrrp.vrid=256
-    vip remove mail --wait
+    vip remove mail --wait --yes
     ! vip remove mail
     realserver add 192.168.3.10:80 --pool web --weight 0
     ! realserver add 192.168.3.10:80 --pool web

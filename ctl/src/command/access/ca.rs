@@ -99,7 +99,9 @@ impl Ca {
 
 /// Asks before a rotation begins, and names the logins that it will end.
 async fn confirm_rotation(client: &Client) -> Result<(), Failure> {
-    if list_certificates(client).await?.rotation.is_some() {
+    let certificates = list_certificates(client).await?;
+    // The agent refuses to rotate any CA but the built-in one, and says what to do instead.
+    if certificates.rotation.is_some() || certificates.made_by != "fleet" {
         return Ok(());
     }
     let fleet = fetch_status(client).await?.fleet;
