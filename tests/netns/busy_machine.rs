@@ -120,7 +120,7 @@ fn real_server_whose_own_conntrack_table_is_full_fails_the_check_of_its_agent() 
         "for hook in prerouting output; do nft \"table ip t { chain $hook { type filter hook $hook priority raw;
            th dport 80 accept; th sport 80 accept; notrack; ct state new counter; }; }\"; done",
     );
-    let _application = WebServer::start(lab.node(RS_1.0), 80);
+    let application = WebServer::start(lab.node(RS_1.0), 80);
     let fleet = Fleet::start_on(lab, &Options::default());
     let pools_and_services = format!(
         "pools:
@@ -139,6 +139,9 @@ fn real_server_whose_own_conntrack_table_is_full_fails_the_check_of_its_agent() 
         server.run_inside(|| fill_conntrack_table(&mut next_flow));
         (is_shown(" down") && is_shown("its agent: connecting to")).then_some(())
     });
+    // The server stops at a last connection, which needs the lab, and a way past the full table.
+    fleet.lab.run_on(RS_1.0, "nft flush ruleset");
+    drop(application);
 }
 
 #[test]

@@ -35,6 +35,8 @@ fn an_unrelated_router_with_the_same_vrid_is_only_a_warning() {
 
 fn assert_conflict_affects_one_address(attach: &'static str, topology: Topology) {
     let (mut cluster, clients) = start_serving_fleet("auto", topology);
+    // Until the standby has heard an advert, its claim would be a first one, which yields to any host.
+    assert_vip_stays_on(&clients, HOLDER);
     // The fleet has never served the address, so that host is no stranger.
     cluster.lab.run_on(RS_2.0, &format!("ip address add {OTHER_VIP}/32 dev eth0"));
     apply(

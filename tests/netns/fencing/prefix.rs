@@ -23,11 +23,7 @@ struct Routers {
 }
 
 fn document(addresses: &str) -> Document {
-    Document {
-        addresses: addresses.to_owned(),
-        extra_vip_keys: "\n    keep_prefix: true".to_owned(),
-        ..Document::vip_only()
-    }
+    Document { addresses: addresses.to_owned(), ..Document::vip_only() }
 }
 
 impl Routers {
@@ -88,8 +84,8 @@ fn prefix_follows_the_vips_and_the_machines_own_address() {
 
     routers.fleet.apply(&document("203.0.113.6/29"));
     routers.wait_for_addresses(&["203.0.113.6/29"]);
-    let without_key = Document { extra_vip_keys: String::new(), ..document("203.0.113.6/29") };
-    routers.fleet.apply(&without_key);
+    let extra_vip_keys = "\n    keep_prefix: false".to_owned();
+    routers.fleet.apply(&Document { extra_vip_keys, ..document("203.0.113.6/29") });
     routers.wait_for_addresses(&["203.0.113.6/32"]);
     eventually("the subnet keeps a route", TIMEOUT, || {
         let routes = output_of(&routers.fleet.lab, LVS_1.0, "ip route show 203.0.113.0/29");

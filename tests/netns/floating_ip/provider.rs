@@ -144,7 +144,8 @@ fn cloud_api_outage_is_reported_and_causes_only_one_handover() {
     cluster.wait_for_output(A, "events", 0, "the scripts of lvs-2 are failing");
     provider.is_failing.store(false, SeqCst);
     clients.wait_until_served_by(B);
-    cluster.wait_for_output(A, "status", 0, "");
+    // The other director's script counts as failing for five minutes.
+    cluster.wait_for_output(A, "status", 3, "DEGRADED: lvs-2 serves web");
 }
 
 #[test]

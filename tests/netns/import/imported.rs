@@ -72,7 +72,7 @@ const ROUTES_AND_RULES: &str = "
 fn document_with_routes() -> Document {
     Document {
         addresses: format!("{VIP}/24, 198.51.100.1/24"),
-        extra_vip_keys: ROUTES_AND_RULES.into(),
+        extra_vip_keys: format!("\n    keep_prefix: false{ROUTES_AND_RULES}"),
         ..Document::vip_only()
     }
 }
@@ -101,7 +101,9 @@ fn vip_routes_and_rules_are_kept_on_the_holder_and_move_when_it_is_killed() {
     wait_for_entries(&fleet, LVS_2.0, 4);
 
     fleet.apply(&Document {
-        extra_vip_keys: ROUTES_AND_RULES.replace("198.51.100.9", "203.0.113.9"),
+        extra_vip_keys: document_with_routes()
+            .extra_vip_keys
+            .replace("198.51.100.9", "203.0.113.9"),
         ..document_with_routes()
     });
     fleet.wait_for_status("the refusal is shown", TIMEOUT, |status| {

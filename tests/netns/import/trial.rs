@@ -222,7 +222,8 @@ fn refused_take_leaves_the_group_on_trial() {
         .expect_success();
     assert_fails_with(&pair.run("vip take anycast"), "vip set anycast trial=false");
     pair.assert_on_trial(2);
-    let _healthy = pair.run("status").expect_success();
+    pair.fleet.set_mandatory_item(LVS_2.0, true);
+    eventually("the fleet is healthy", TIMEOUT, || (pair.run("status").code == 0).then_some(()));
 }
 
 #[test]
@@ -243,7 +244,7 @@ fn excluded_director_blocks_the_vip_after_a_restart_beside_an_unrelated_keepaliv
     let mut pair = Pair::start("");
     let own = Ipv4Addr::new(192, 168, 3, 200);
     let document = format!(
-        "fleet: {{ name: lab }}\nvips: [{{ name: db, addresses: [{own}], interface: eth0, vrrp: {{ vrid: 52 }} }}]"
+        "fleet: {{ name: lab }}\nvips: [{{ name: db, addresses: [{own}], interface: eth0, attach: responder, vrrp: {{ vrid: 52 }} }}]"
     );
     let _ready = pair.fleet.ctl.apply(&document, &["--wait", "ready"]).expect_success();
     pair.fleet.lab.pin_neighbour(CLIENT.0, own, LVS_1.0);

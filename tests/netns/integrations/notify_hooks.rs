@@ -97,14 +97,14 @@ fn hook_and_fifo_receive_pool_and_real_server_changes_when_enabled() {
         let lines = states.iter().map(|state| format!("VS [192.168.3.100]:tcp:80 {state}"));
         wait_for_lines(&calls_file, "VS", &lines.collect::<Vec<_>>());
     };
-    fleet.apply(&document_with_check(""));
+    fleet.apply(&document_with_check(", check: none"));
     wait_for_service_states(&["UP"]);
     fleet.apply(&document_with_check(", check: { kind: tcp, interval: 500ms, retries: 0 }"));
     wait_for_service_states(&["UP", "DOWN"]);
     let real_server =
         |keyword| format!("RS [192.168.3.10]:tcp:81 [192.168.3.100]:tcp:80 {keyword}");
     wait_for_lines(&calls_file, "RS", &["DOWN"].map(real_server));
-    fleet.apply(&document_with_check(""));
+    fleet.apply(&document_with_check(", check: none"));
     wait_for_service_states(&["UP", "DOWN", "UP"]);
     wait_for_lines(&calls_file, "RS", &["DOWN", "UP"].map(real_server));
     fleet.apply(&Document::vip_only());

@@ -358,12 +358,11 @@ fn real_server_state(status: &lvsmesh_tests::ctl::Status) -> Option<(bool, Strin
 #[test]
 fn a_realserver_that_leaves_gets_no_new_connections() {
     let mut fleet = Fleet::start();
-    let check = "check: { kind: tcp }";
-    let unchecked = Document::reference("0s");
-    let rest = unchecked.pools_and_services.lines().filter(|line| !line.contains("check:"));
-    let pools_and_services = rest.map(|line| format!("{line}\n")).collect::<String>();
-    assert!(!pools_and_services.contains(check));
-    fleet.apply(&Document { pools_and_services, ..unchecked });
+    let checked = Document::reference("0s");
+    let lines = checked.pools_and_services.split_inclusive('\n');
+    let unchecked =
+        lines.map(|line| if line.contains("check:") { "    check: none\n" } else { line });
+    fleet.apply(&Document { pools_and_services: unchecked.collect(), ..checked });
     fleet.wait_for_status("it is ready", Duration::from_secs(40), |status| {
         real_server_state(status) == Some((true, String::new()))
     });

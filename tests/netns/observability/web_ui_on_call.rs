@@ -207,7 +207,7 @@ services:
         }})"
     ));
     assert_eq!(connections, serde_json::json!(["3 new/s · 7 open", "7 open · 3 new/s · 9 B/s"]));
-    let drain = ["drain", &format!("{server}:5432"), "-m", MARKUP];
+    let drain = ["drain", &format!("{server}:5432"), "--yes", "-m", MARKUP];
     let _drained = fleet.ctl.run(&drain).expect_success();
     wait_for(&browser, "dialog", &["drained", MARKUP]);
     check_and_save(&browser, "server");

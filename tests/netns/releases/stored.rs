@@ -176,6 +176,11 @@ fn insecure_ctl(lab: &Lab) -> Lvsctl {
     }
 }
 
+/// Parses the history of a stored fleet. The releases up to 0.9.0 print the path of its webhook.
+pub(super) fn redact_webhook(history: &str) -> Value {
+    parse(&history.replace("alerts.example.org/lvsmesh", "alerts.example.org/(secret)"))
+}
+
 /// Reads the output of `lvsctl get` as a stored document, because releases print different keys at their defaults. The
 /// comments have the revision, the drains and the overrides.
 fn comments_and_document(printed: &str) -> (String, lvsmesh_core::model::Document) {
@@ -195,10 +200,8 @@ fn assert_prints_what_was_recorded(ctl: &Lvsctl, name: &str) {
         let printed = ctl.run(&["get", "-o", "yaml"]);
         (printed.code == 0 && comments_and_document(&printed.out) == recorded).then_some(())
     });
-    // The releases up to 0.9.0 printed the path of a webhook.
-    let history = read_recorded(name, "history.json")
-        .replace("https://alerts.example.org/lvsmesh", "https://alerts.example.org/(secret)");
-    assert_eq!(run_json(ctl, &["history", "-n", "200"]), parse(&history));
+    let history = redact_webhook(&read_recorded(name, "history.json"));
+    assert_eq!(run_json(ctl, &["history", "-n", "200"]), history);
     if stored_directory(name).join("events.json").exists() {
         let list = |events: Value| events.as_array().cloned().expect("a list of events");
         let recorded = list(parse(&read_recorded(name, "events.json")));

@@ -121,16 +121,16 @@ vips: [{{ name: wan, addresses: [203.0.113.5/29], interface: eth1, vrrp: {{ vrid
         wait_for_output(&fleet, &["doctor", LVS_2.0], text, is_expected);
     };
     let nft = |command: &str| fleet.lab.run_on(LVS_2.0, &format!("nft '{command}'"));
-    apply("");
+    apply("keep_prefix: false,");
     fleet.wait_until_converged();
     wait_for_trap(false);
     nft(
         "table ip nat { chain c { type nat hook postrouting priority srcnat; oifname eth1 masquerade; }; }",
     );
     wait_for_trap(true);
-    apply("keep_prefix: true,");
-    wait_for_trap(false);
     apply("");
+    wait_for_trap(false);
+    apply("keep_prefix: false,");
     wait_for_trap(true);
     nft("insert rule ip nat c oifname eth1 snat to 203.0.113.5");
     wait_for_trap(false);

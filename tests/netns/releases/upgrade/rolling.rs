@@ -17,7 +17,7 @@ use super::{
     MAX_PLANNED_FAILOVER_LOSS, NODES, Upgrade, apply, assert_replicas_agree, document,
     previous_release, replica, run_json,
 };
-use crate::releases::stored::events_are_kept;
+use crate::releases::stored::{events_are_kept, redact_webhook};
 
 /// A fleet's stored state, as lvsctl prints it.
 #[derive(Debug)]
@@ -33,7 +33,9 @@ impl StoredState {
         let events = run_json(ctl, &["events", "-n", "1000"]).as_array().cloned();
         Self {
             document: ctl.run(&["get"]).expect_success(),
-            history: run_json(ctl, &["history", "-n", "200"]),
+            history: redact_webhook(
+                &ctl.run(&["history", "-n", "200", "-o", "json"]).expect_success(),
+            ),
             events: events.expect("a list of events"),
         }
     }
