@@ -344,7 +344,8 @@ pools:
             attach: "responder",
             extra_fleet_keys: format!(", no_quorum: {policy}"),
             extra_vip_groups: format!(
-                "  - {{ name: second, addresses: [{SECOND_VIP}], interface: eth2, vrrp: {{ vrid: 52 }} }}\n"
+                "  - {{ name: second, addresses: [{SECOND_VIP}], interface: eth2, attach: responder,
+      vrrp: {{ vrid: 52 }} }}\n"
             ),
             ..Document::vip_only()
         }

@@ -108,7 +108,8 @@ pub(crate) fn run(options: &Options) -> Vec<Comparison> {
         attach: "responder",
         extra_fleet_keys: ", no_quorum: auto".to_owned(),
         extra_vip_groups: format!(
-            "  - {{ name: db, addresses: [{SET_VIP}], interface: eth0, vrrp: {{ vrid: 53 }}, failover_set: db }}\n"
+            "  - {{ name: db, addresses: [{SET_VIP}], interface: eth0, attach: responder,
+      vrrp: {{ vrid: 53 }}, failover_set: db }}\n"
         ),
         ..Document::vip_only()
     });

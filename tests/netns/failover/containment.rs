@@ -157,11 +157,8 @@ fn a_slow_netlink_call_neither_stalls_the_lease_nor_expires_the_address() {
         (!link::has_address(namespace, "eth0", VIP)).then(|| "it is gone".to_owned())
     });
     clients.wait_until_served_by(HOLDER);
-    // Only the renewal thread sets a lifetime of more than two seconds. Its delayed call may be just about to return.
-    let has_long_lifetime = "ip address show dev eth0 | grep -Eq 'valid_lft ([3-9]|10)sec'";
-    cluster
-        .lab
-        .run_on(HOLDER, &format!("{has_long_lifetime} || {{ sleep 1; {has_long_lifetime}; }}"));
+    // Only the renewal thread sets a lifetime of more than two seconds.
+    cluster.lab.run_on(HOLDER, "ip address show dev eth0 | grep -Eq 'valid_lft ([3-9]|10)sec'");
 }
 
 #[test]
