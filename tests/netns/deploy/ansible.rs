@@ -206,7 +206,9 @@ fn installed_collection_deploys_a_pair_by_hostname_and_fails_if_fleet_is_broken(
         &["--check"],
         &["\"vips/www: interface eth0 -> ens192\"", "have no interface `ens192`"],
     );
-    assert_play(false, &[], &["was rolled back", "VIP group www is down"]);
+    assert_play(false, &[], &["would cause an outage; nothing was changed"]);
+    let consent = ["-e", "lvsmesh_allow_harmful_change=true"];
+    assert_play(false, &consent, &["was rolled back", "VIP group www is down"]);
     traffic.wait_until_served_by("lvs");
     // A new group has nothing to break, so the fleet does not roll it back early.
     edit_document(

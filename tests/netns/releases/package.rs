@@ -254,7 +254,7 @@ fn real_server_is_drained_on_reboot_but_not_on_restart_or_upgrade() {
     });
 
     // A reboot does not undo an operator's drain.
-    site.machine(LVS_1.0).run_ok("lvsctl drain rs-1 -m 'bad disk'");
+    site.machine(LVS_1.0).run_ok("lvsctl drain rs-1 --yes -m 'bad disk'");
     site.reboot(RS_1.0, |_| ());
     let done = "systemctl show --property SubState lvs-drain | grep -q exited";
     wait_for_success(site.machine(RS_1.0), "it is up and ready", done);
