@@ -26,7 +26,8 @@ const RS_2: (&str, Ipv4Addr) = ("rs-2", Ipv4Addr::new(192, 168, 3, 4));
 const KEEPALIVED: (&str, Ipv4Addr) = ("keepalived", Ipv4Addr::new(192, 168, 3, 5));
 
 const VRRP_INSTANCE: &str = "vrrp_instance web {\n  interface eth0\n  virtual_router_id 52\n  priority 100\n  virtual_ipaddress {\n    192.168.3.99\n  }\n}\n";
-const VIP_GROUP: &str = "vips: [{ name: web, addresses: [192.168.3.100], interface: eth0, attach: responder,
+const VIP_GROUP: &str =
+    "vips: [{ name: web, addresses: [192.168.3.100], interface: eth0, attach: responder,
   preference: [lvs-1], vrrp: { vrid: 51 } }]\n";
 
 fn main() {

@@ -100,7 +100,15 @@ fn the_role_passes_ansible_lint() {
 fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers() {
     let site = Site::boot_nodes(&MACHINES[..2]);
     let previous_package = format!("{REPOSITORY_ROOT}/target/previous-package/lvsmesh.deb");
-    write_guide_files(&site, previous_package.as_ref(), "");
+    let write_files = |package: &Path| {
+        write_guide_files(&site, package, "");
+        // In the previous release, these keys have other defaults.
+        let document = guide_code_block("automation", "yaml", 1)
+            .replace("name: web", "name: web, no_quorum: auto")
+            .replace("eth0", "eth0, attach: address");
+        fs::write(site.lab.directory("ansible").join("web.yaml"), document).unwrap();
+    };
+    write_files(previous_package.as_ref());
     assert_eq!(run_and_count_unchanged(&site, &["--check"]), 0);
     site.machine(A).run_ok("! command -v lvs-agent");
     assert!(
@@ -113,7 +121,7 @@ fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers(
     traffic.wait_until_served_by("lvs");
     assert_eq!(run_and_count_unchanged(&site, &["--check"]), 2);
 
-    write_guide_files(&site, &package_path(), "");
+    write_files(&package_path());
     // The watchdog would restart the agent after 30 s, which a play can take on a busy machine.
     site.machine(B).run_ok("systemctl service-watchdogs no; pkill -STOP --exact lvs-agent");
     // Ansible upgrades the hosts in the order in which their workers finish. With one worker, lvs-1 is first.
@@ -122,7 +130,8 @@ fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers(
     assert!(!succeeded && output.contains(&format!("because {FIRST_HOST} failed")));
     site.machine(B).run_ok("pkill -CONT --exact lvs-agent");
     site.machine(A).retry_until_ok(&format!(
-        "lvs-agent --version | grep 0.8.0; lvsctl status; {}",
+        "lvs-agent --version | grep -vF ' {} '; lvsctl status; {}",
+        env!("CARGO_PKG_VERSION"),
         converged_command(2)
     ));
     traffic.wait_until_served_by("lvs");
