@@ -413,6 +413,8 @@ impl Site {
             with_kernel(self.node(number), async |kernel| {
                 let mut observed =
                     kernel.observe(&scope).await.unwrap_or_else(|e| panic!("{}", chain(&e)));
+                // Loading a tunnel's module adds a device, whose forwarding is read too.
+                observed.sysctls.retain(|name, value| *value != 0 || scope.sysctls.contains(name));
                 // Whether the module is loaded is global, not specific to the namespace.
                 observed.paths.ports.get_or_insert_default();
                 observed
