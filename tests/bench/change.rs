@@ -107,8 +107,8 @@ fn document_with_weight(arguments: &Arguments, weight: u32) -> String {
     let (mut pools, mut services) = (String::new(), String::new());
     for service_index in 0..arguments.services {
         let port = 1000 + service_index;
-        // Writing to a String cannot fail.
-        let _ = write!(pools, "- name: s{service_index}\n  check: none\n  real_servers:\n");
+        // Writing to a String cannot fail. The previous release reads `[]`, but not `none`.
+        let _ = write!(pools, "- name: s{service_index}\n  check: []\n  real_servers:\n");
         for number in 0..arguments.real_servers {
             let weight =
                 if (service_index, number) == (arguments.services / 2, 3) { weight } else { 1 };

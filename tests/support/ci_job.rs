@@ -87,7 +87,10 @@ fn judge_plain_apply(
 
 /// Applies `base`, and opens idle connections to it.
 fn restore(fleet: &Fleet, base: &str) -> Connections {
-    let _restored = fleet.ctl.apply(base, &["--wait", "no-worse"]).expect_success();
+    let restored = fleet.ctl.apply(base, &["--wait", "no-worse"]);
+    // A server that is down counts as new if the previous edit has removed its pool, and the wait for it times out.
+    let awaits_dead_server = restored.code == 8 && restored.err.contains("health check failed");
+    assert!(restored.code == 0 || awaits_dead_server, "{restored:#?}");
     assert!(serves_new_clients(fleet), "the unedited document does not work");
     Connections::open(fleet.client(), (VIP, 80).into(), IDLE_CONNECTIONS, request_timeout())
 }
