@@ -23,7 +23,7 @@ fn second_interface_on_the_segment_is_no_other_host() {
     }
     cluster.boot(Topology::Pair);
     let mut document = Document { attach: "address", ..cluster.document() };
-    document.extra_vip_groups = document.extra_vip_groups.replace("eth2", "eth2, attach: address");
+    document.extra_vip_groups = document.extra_vip_groups.replace("responder", "address");
     let _applied = cluster.ctl(LVS_1.0).apply(&document.to_yaml(), &["--wait"]).expect_success();
     for name in DIRECTORS {
         cluster.lab.run_on(name, "echo 0 >/proc/sys/net/ipv4/conf/all/arp_ignore");
