@@ -83,20 +83,7 @@ pub(crate) async fn submit(
     report: &AddressReport,
 ) -> Result<(), CallError> {
     let request = ReportRequest { addresses: Some(report.clone()), ..ReportRequest::default() };
-    fleet
-        .leader
-        .call(
-            context,
-            || commit(fleet, report),
-            async |channels, address| {
-                channels
-                    .peer_client(address)
-                    .report(context.request(request.clone()))
-                    .await
-                    .map(drop)
-            },
-        )
-        .await
+    fleet.leader.report(context, request, || commit(fleet, report)).await
 }
 
 async fn commit(fleet: &FleetHandle, report: &AddressReport) -> Result<(), CallError> {

@@ -114,22 +114,9 @@ async fn send_readiness_report(fleet: &FleetHandle, readiness: &Readiness) -> bo
             addresses: None,
             traceparent: propagate::current_traceparent(),
         };
-        fleet
-            .leader
-            .call(
-                &context,
-                || async {
-                    fleet.leader.propose(Command::Ready(readiness.clone())).await.map(drop)
-                },
-                async |channels, address| {
-                    channels
-                        .peer_client(address)
-                        .report(context.request(request.clone()))
-                        .await
-                        .map(drop)
-                },
-            )
-            .await
+        let commit =
+            || async { fleet.leader.propose(Command::Ready(readiness.clone())).await.map(drop) };
+        fleet.leader.report(&context, request, commit).await
     }
     .instrument(span)
     .await;

@@ -3,6 +3,7 @@
 pub(crate) mod call_error;
 pub(crate) mod director_heartbeat;
 pub(crate) mod leader_forwarding;
+mod leader_report;
 mod node_request_dispatch;
 pub(crate) mod peer_authentication;
 pub(crate) mod timeouts;
