@@ -88,7 +88,7 @@ pub(super) fn remarks(document: &Document) -> Vec<String> {
         remark(
             |vip| vip.keep_prefix,
             "IPv4 VIPs are /32 addresses, except one in each subnet where the machine has no address of its own; \
-             that needs `keep_prefix`, which agents before 0.9.0 refuse",
+             that needs `keep_prefix`",
         ),
         remark(
             |vip| vip.attach == Attach::Responder && ipv4_subnets(vip).next().is_some(),
