@@ -82,9 +82,10 @@ pub fn lost_address_findings(
     };
     let roles = roles.iter().map(role_name).collect::<Vec<_>>().join(",");
     let remedy = format!(
-        "restore the address. Or run `systemctl stop lvs-agent` on {name}; `lvsctl node remove {name} --force --yes` \
-         and `lvsctl token create --roles {roles}` on another director; and the printed command on {name}, with \
-         `--replace --address NEW --start`. If all machines have moved, see docs/recovery.md"
+        "restore the address. Or run `systemctl stop lvs-agent` on {name}; \
+         `lvsctl token create --roles {roles}` on another director; and the printed command on {name}, with \
+         `--replace --address NEW --start`. In a fleet of two nodes, or if all machines have moved, see \
+         docs/recovery.md"
     );
     let finding = |address| {
         let problem = format!(

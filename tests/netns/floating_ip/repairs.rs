@@ -88,6 +88,9 @@ fn one_node_and_then_both_are_renumbered_and_keep_the_history() {
     for command in advice.split('`').skip(1).step_by(2) {
         assert!(steps.contains(&command.replace("NEW", "192.168.3.112")), "{command}");
     }
+    // The step that the manual adds for a pair.
+    site.machine(B).run_ok("systemctl stop lvs-agent");
+    first.run_ok("lvsctl node remove lvs-2 --force --yes");
     site.run_commands(&steps);
     pair.move_vip_to(B);
 
