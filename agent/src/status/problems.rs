@@ -2,6 +2,7 @@
 //! command that shows details. [`super::causes`] derives the third.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use lvsmesh_core::failover::Outage;
 use lvsmesh_core::model::SetName;
@@ -77,6 +78,7 @@ pub(super) enum Topic {
     },
     /// A real server should get traffic and does not, or the reverse.
     RealServer {
+        address: SocketAddr,
         node: Option<String>,
         fault: RealServerFault,
     },
@@ -122,6 +124,12 @@ impl Topic {
             self,
             Self::Drained(_) | Self::Advice | Self::OtherRouter { has_holder: true, .. }
         )
+    }
+
+    /// Names the machine of a real server: by its node, or else by its IP address.
+    fn machine(&self) -> Option<String> {
+        let Self::RealServer { address, node, .. } = self else { return None };
+        Some(node.clone().unwrap_or_else(|| address.ip().to_string()))
     }
 
     const fn real_server_fault(&self) -> Option<&RealServerFault> {
@@ -231,8 +239,13 @@ pub(super) fn lines(problems: &[Problem]) -> Vec<String> {
     lines
 }
 
-/// Replaces the problems of a service's real servers with one for each fault, as the concerns and causes show them.
+/// Merges the problems of real servers, as the concerns and causes show them: into one for each fault that several
+/// machines of a service have, and the others into one for each machine.
 pub(super) fn merge_real_servers(problems: &[Problem]) -> Vec<Problem> {
+    merge_by_machine(&merge_by_service(problems))
+}
+
+fn merge_by_service(problems: &[Problem]) -> Vec<Problem> {
     fn pool(problem: &Problem) -> Option<(&str, bool)> {
         problem.topic.real_server_fault().map(|it| (it.service.as_str(), it.is_sorry_server))
     }
@@ -242,18 +255,60 @@ pub(super) fn merge_real_servers(problems: &[Problem]) -> Vec<Problem> {
         for problem in run {
             by_fault.entry(problem.topic.real_server_fault()).or_default().push(problem);
         }
-        merged.extend(by_fault.into_iter().map(|(fault, alike)| match (fault, alike.len()) {
-            (Some(RealServerFault { service, effect, reason, .. }), count @ 2..) => {
-                let effect = effect.phrase();
-                let line =
-                    format!("{count} real servers of service {service} get {effect} {reason}");
-                Problem::trouble(format!("lvsctl explain {service}"), line)
-                    .about_trial(alike[0].is_about_trial)
-            }
-            _ => alike[0].clone(),
-        }));
+        for (fault, alike) in by_fault {
+            let machine = alike[0].topic.machine();
+            let has_several_machines = alike.iter().any(|it| it.topic.machine() != machine);
+            let Some(RealServerFault { service, effect, reason, .. }) =
+                fault.filter(|_| has_several_machines)
+            else {
+                merged.extend(alike.into_iter().cloned());
+                continue;
+            };
+            let (count, effect) = (alike.len(), effect.phrase());
+            let line = format!("{count} real servers of service {service} get {effect} {reason}");
+            let problem = Problem::trouble(format!("lvsctl explain {service}"), line);
+            merged.push(problem.about_trial(alike[0].is_about_trial));
+        }
     }
     merged
+}
+
+fn merge_by_machine(problems: &[Problem]) -> Vec<Problem> {
+    let mut groups: Vec<Vec<&Problem>> = Vec::new();
+    let mut positions = BTreeMap::new();
+    for problem in problems {
+        let key = problem.topic.machine().zip(problem.topic.real_server_fault());
+        let position = key.map(|(machine, fault)| {
+            *positions
+                .entry((machine, fault.effect, problem.is_about_trial))
+                .or_insert(groups.len())
+        });
+        match position.and_then(|position| groups.get_mut(position)) {
+            Some(group) => group.push(problem),
+            None => groups.push(vec![problem]),
+        }
+    }
+    let merge = |group: &Vec<&Problem>| match machine_line(group) {
+        Some(line) => Problem { line, ..group[0].clone() },
+        None => group[0].clone(),
+    };
+    groups.iter().map(merge).collect()
+}
+
+/// Describes the problems of one machine, if they concern several of its real servers. The status of each service has
+/// all the reasons.
+fn machine_line(problems: &[&Problem]) -> Option<String> {
+    let (mut addresses, mut reasons) = (BTreeSet::new(), BTreeSet::new());
+    for problem in problems {
+        let Topic::RealServer { address, fault, .. } = &problem.topic else { return None };
+        addresses.insert(address);
+        reasons.insert(&fault.reason);
+    }
+    let first = &problems.first()?.topic;
+    let (machine, fault) = first.machine().zip(first.real_server_fault())?;
+    let (count, effect, reason) = (addresses.len(), fault.effect.phrase(), &fault.reason);
+    let others = if reasons.len() > 1 { ", among other reasons" } else { "" };
+    (count > 1).then(|| format!("{count} real servers on {machine} get {effect} {reason}{others}"))
 }
 
 /// Returns the concerns for the result of [`merge_real_servers`], worst first.
@@ -312,7 +367,8 @@ mod tests {
             let problem = Problem::trouble(&service, format!("{server} {reason}"));
             let effect = TrafficEffect::NoTraffic;
             let fault = RealServerFault { service, is_sorry_server, effect, reason };
-            problem.about(Topic::RealServer { node: None, fault })
+            let address = ([192, 0, 2, server.as_bytes()[0]], 80).into();
+            problem.about(Topic::RealServer { address, node: None, fault })
         };
         let problems = [
             ("web", false, "a", "timed out"),
@@ -325,6 +381,37 @@ mod tests {
         assert_eq!(lines(&problems), ["a timed out", "b refused", "c timed out", "d timed out"]);
         let merged = "2 real servers of service web get no traffic: timed out";
         assert_eq!(concern_lines(&problems), ["b refused", merged, "a timed out", "d timed out"]);
+    }
+
+    #[test]
+    fn machine_has_one_concern_however_many_pools_list_it() {
+        let down = |(service, address, node, reason): (&str, &str, Option<&str>, &str)| {
+            let (service, reason) = (service.to_owned(), reason.to_owned());
+            let problem = Problem::trouble(&service, format!("{address} {reason}"));
+            let effect = TrafficEffect::NoTraffic;
+            let fault = RealServerFault { service, is_sorry_server: false, effect, reason };
+            let (address, node) = (address.parse().unwrap(), node.map(ToOwned::to_owned));
+            problem.about(Topic::RealServer { address, node, fault })
+        };
+        let problems = [
+            ("web", "192.0.2.3:80", Some("web-1"), "timed out"),
+            ("web", "[2001:db8::3]:80", Some("web-1"), "timed out"),
+            ("dns", "192.0.2.3:53", Some("web-1"), "no route"),
+            ("smtp", "192.0.2.4:25", None, "refused"),
+            ("imap", "192.0.2.4:143", None, "refused"),
+            ("http", "192.0.2.5:0", None, "refused"),
+            ("https", "192.0.2.5:0", None, "refused"),
+        ]
+        .map(down);
+        assert_eq!(
+            concern_lines(&problems),
+            [
+                "3 real servers on web-1 get no traffic: timed out, among other reasons",
+                "2 real servers on 192.0.2.4 get no traffic: refused",
+                "192.0.2.5:0 refused"
+            ]
+        );
+        assert_eq!(merge_real_servers(&problems)[0].topic.node(), Some("web-1"));
     }
 
     #[test]

@@ -156,7 +156,7 @@ fn real_server_problem(
     let line = format!("real server {address}{name} gets {} {reason}", effect.phrase());
     let command = format!("lvsctl explain {} {address}", service.name);
     let fault = RealServerFault { service: service.name.clone(), is_sorry_server, effect, reason };
-    Some(Problem::trouble(command, line).about(Topic::RealServer { node, fault }))
+    Some(Problem::trouble(command, line).about(Topic::RealServer { address, node, fault }))
 }
 
 fn spare_family_note(view: &ServiceView) -> Option<Problem> {
