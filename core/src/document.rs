@@ -214,7 +214,9 @@ fn parse_unvalidated(value: &Value) -> (Document, Vec<Fault>) {
         vips.iter().filter(|vip| vip.is_routed()).map(|vip| vip.name.as_str()).collect();
     let services =
         map.list("services", |at, faults| service::read(at, &fleet.ipvs, &routed_groups, faults));
-    (Document { fleet, vips, pools, services }, faults.0)
+    let mut document = Document { fleet, vips, pools, services };
+    real_server::complete_ports(&mut document, value);
+    (document, faults.0)
 }
 
 /// Adds all rule violations to `findings`.

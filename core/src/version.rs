@@ -42,8 +42,9 @@ impl Feature {
         "`no_quorum: adaptive`, which survives any one failure in a fleet of any size",
     );
     pub const VOTE_SWAP: Self = Self::new(11, "`lvsctl node down` with more than two voters");
+    pub const SHARED_POOLS: Self = Self::new(11, "one pool for services on several ports");
 
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::NARROW_FORWARDING,
         Self::VIEWER_BY_DEFAULT,
         Self::CHECKED_NEW_SERVERS,
@@ -51,6 +52,7 @@ impl Feature {
         Self::REPORTED_ADDRESSES,
         Self::ADAPTIVE_QUORUM,
         Self::VOTE_SWAP,
+        Self::SHARED_POOLS,
     ];
 
     /// # Panics

@@ -55,7 +55,8 @@ impl ConnectionTracker for FleetHandle {
             let is_udp = matches!(service, ServiceKey::Address { protocol: Protocol::Udp, .. });
             counters.active > 0 || (is_udp && counters.inactive > 0)
         });
-        let mut used: BTreeSet<SocketAddr> = used.map(|((_, server), _)| server).collect();
+        let mut used: BTreeSet<SocketAddr> =
+            used.flat_map(|((service, server), _)| service.listed_as(server)).collect();
         for (holder, keys) in elsewhere {
             remote.entry(holder).or_default().extend(keys);
         }
@@ -155,17 +156,19 @@ async fn servers_in_use_on_other_directors(
     let mut used = Vec::new();
     let tables = join_all(tables).await;
     for (table, keys) in tables.into_iter().zip(services.values()) {
-        for service in table?
-            .iter()
-            .filter(|it| ServiceKey::try_from(*it).is_ok_and(|key| keys.contains(&key)))
-        {
+        for service in &table? {
+            let Some(key) = ServiceKey::try_from(service).ok().filter(|it| keys.contains(it))
+            else {
+                continue;
+            };
             let open = service
                 .destinations
                 .iter()
                 .filter(|it| it.active > 0 || (service.protocol == UDP && it.inactive > 0));
-            used.extend(open.filter_map(|it| {
+            let open = open.filter_map(|it| {
                 Some(SocketAddr::new(it.address.parse().ok()?, it.port.try_into().ok()?))
-            }));
+            });
+            used.extend(open.flat_map(|it| key.listed_as(it)));
         }
     }
     Some(used)

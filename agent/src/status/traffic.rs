@@ -127,6 +127,7 @@ pub(crate) fn aggregate_traffic(
         .collect();
     let mut services: Vec<(v1::Traffic, BTreeMap<SocketAddr, v1::Traffic>)> =
         vec![Default::default(); status.services.len()];
+    let listed: Vec<BTreeSet<SocketAddr>> = status.services.iter().map(listed_servers).collect();
     let mut directors = Vec::new();
     // Without synchronization, each director of a routed group has connections of its own.
     let unshared = status.vips.iter().filter_map(|vip| vip.routed.as_ref()).filter(|it| !it.sync);
@@ -150,7 +151,9 @@ pub(crate) fn aggregate_traffic(
             add_rates(traffic, service.statistics.as_ref());
             add_rates(&mut director_total, service.statistics.as_ref());
             for destination in &service.destinations {
-                let Some(real_server) = destination_address(destination) else { continue };
+                let Some(address) = destination_address(destination) else { continue };
+                let real_server =
+                    key.listed_as(address).find(|it| listed[index].contains(it)).unwrap_or(address);
                 add_rates(
                     real_servers.entry(real_server).or_default(),
                     destination.statistics.as_ref(),
@@ -204,6 +207,16 @@ pub(crate) fn aggregate_traffic(
     }
 }
 
+fn listed_servers(service: &v1::ServiceStatus) -> BTreeSet<SocketAddr> {
+    let sorry_servers = service.sorry.iter().flat_map(|sorry| &sorry.real_servers);
+    service
+        .real_servers
+        .iter()
+        .chain(sorry_servers)
+        .filter_map(|it| it.address.parse().ok())
+        .collect()
+}
+
 fn destination_address(destination: &v1::IpvsDestination) -> Option<SocketAddr> {
     let address: IpAddr = destination.address.parse().ok()?;
     Some(SocketAddr::new(address, u16::try_from(destination.port).ok()?))
@@ -253,6 +266,18 @@ mod tests {
             destinations,
             ..Default::default()
         }
+    }
+
+    #[test]
+    fn traffic_of_a_real_server_with_port_0_is_reported_under_its_address_in_the_status() {
+        let server = v1::RealServerStatus { address: "192.0.2.3:0".into(), ..Default::default() };
+        let listens = vec!["tcp 192.0.2.100:80".to_owned()];
+        let web = v1::ServiceStatus { listens, real_servers: vec![server], ..Default::default() };
+        let status = v1::StatusResponse { services: vec![web], ..Default::default() };
+        let table = Ok(vec![sample_service(100, vec![sample_destination(3, 5, 40, 2)])]);
+        let response =
+            aggregate_traffic(status, &[DirectorTable { director: "lvs-1".into(), table }], 7);
+        assert_eq!(response.services[0].real_servers[0].address, "192.0.2.3:0");
     }
 
     #[test]

@@ -193,13 +193,13 @@ pub fn missing_check_fault(index: usize, pool: &Pool) -> Option<Fault> {
     })
 }
 
-fn entry<'a>(map: &'a Value, key: &str) -> Option<&'a Value> {
+pub(super) fn entry<'a>(map: &'a Value, key: &str) -> Option<&'a Value> {
     let Value::Map(entries) = map else { return None };
     entries.iter().find(|(name, _)| name == key).map(|(_, value)| value)
 }
 
 /// Returns the items of the list at `key`. Any other value there counts as one item.
-fn items<'a>(map: &'a Value, key: &str) -> &'a [Value] {
+pub(super) fn items<'a>(map: &'a Value, key: &str) -> &'a [Value] {
     match entry(map, key) {
         Some(Value::List(items)) => items,
         Some(single) => std::slice::from_ref(single),

@@ -5,7 +5,7 @@
 
 use super::grammar::simple_fields::Settings;
 use super::{ipvs, pool, service, vip, vrrp};
-use crate::model::{Document, NewServers, NoQuorum};
+use crate::model::{Document, NewServers, NoQuorum, Pool, PoolSource, ServicePorts};
 use crate::version::{Feature, OLDEST};
 
 /// A key or command that requires a feature level above [`OLDEST`].
@@ -33,7 +33,9 @@ pub fn needs(document: &Document) -> Vec<Need> {
         needs.extend(object_needs(|| format!("vips[{index}]"), &vip::SETTINGS, group));
         needs.extend(object_needs(|| format!("vips[{index}].vrrp"), &vrrp::SETTINGS, &group.vrrp));
     }
+    let ports = ServicePorts::new(document);
     for (index, pool) in document.pools.iter().enumerate() {
+        needs.extend(shared_pool_need(index, pool, &ports));
         needs.extend(object_needs(|| format!("pools[{index}]"), &pool::SETTINGS, pool));
         needs.extend((pool.new_servers == NewServers::Auto).then(|| Need {
             path: format!("pools[{index}].new_servers"),
@@ -45,6 +47,17 @@ pub fn needs(document: &Document) -> Vec<Need> {
         needs.extend(object_needs(|| format!("services[{index}]"), &service::SETTINGS, service));
     }
     needs
+}
+
+/// The previous release allows a real server with port 0 only behind a firewall mark or a service on all ports.
+fn shared_pool_need(index: usize, pool: &Pool, ports: &ServicePorts) -> Option<Need> {
+    let PoolSource::Listed(listed) = &pool.source else { return None };
+    let server = listed.iter().position(|it| it.port == 0)?;
+    ports.has_single_port_service(&pool.name).then(|| Need {
+        path: format!("pools[{index}].real_servers[{server}].port"),
+        word: "0".to_owned(),
+        level: Feature::SHARED_POOLS.level(),
+    })
 }
 
 fn object_needs<T>(path: impl Fn() -> String, settings: &Settings<T>, model: &T) -> Vec<Need> {
@@ -75,7 +88,6 @@ mod tests {
     use crate::document::grammar::literal;
     use crate::document::grammar::simple_fields::Setting;
     use crate::document::{Key, Kind};
-    use crate::model::Pool;
 
     const NEWER: Settings<Pool> = Settings {
         bound: &[Setting::<Pool>::new(

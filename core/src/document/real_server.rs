@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use super::draft::{entry, items};
 use super::forwarding;
 use super::grammar::limits::{DEFAULT_WEIGHT, PORT_OR_ALL, WEIGHT};
 use super::grammar::{
@@ -11,14 +12,16 @@ use super::grammar::{
     address, is_link_local, number, write_object,
 };
 use crate::document::grammar::{Key, Kind, literal};
-use crate::model::RealServer;
+use crate::model::{Document, PoolSource, RealServer, ServicePorts};
 
 #[rustfmt::skip]
 pub(crate) const REAL_SERVER: Object = Object { name: "RealServer", planned: &[], keys: &[
     Key::new("address", Kind::Text("address"),
         "IP address of the real server. If a fleet node has this address, it gets traffic once its agent has \
         configured the VIP. `127.0.0.1` and `::1` are the director itself; not with `nat`").required(),
-    Key::new("port", Kind::Number(&PORT_OR_ALL), "Port of the real server. Must equal the service's port, except with `nat`. Use 0 for a service on all ports").required(),
+    Key::new("port", Kind::Number(&PORT_OR_ALL),
+        "Port of the real server. 0 keeps the port that the client used. Any other port must equal the service's, \
+        except with `nat`").default("the port of the pool's services, or 0 if they differ"),
     Key::new("weight", Kind::Number(&WEIGHT), "Scheduling weight. A real server with weight 0 gets no new connections")
         .defaults_to(literal!(1)),
     Key::new("upper_threshold", Kind::Number(&THRESHOLD), "Maximum number of connections. 0 is unlimited")
@@ -37,11 +40,24 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> RealServer {
     let mut map = Map::open(at, &REAL_SERVER, faults);
     RealServer {
         address: map.required("address", address).unwrap_or(PLACEHOLDER_ADDRESS),
-        port: map.required("port", number(&PORT_OR_ALL)).unwrap_or_default(),
+        port: map.optional("port", number(&PORT_OR_ALL)).unwrap_or_default(),
         weight: map.optional("weight", number(&WEIGHT)).unwrap_or(DEFAULT_WEIGHT),
         upper_threshold: map.optional("upper_threshold", number(&THRESHOLD)).unwrap_or_default(),
         lower_threshold: map.optional("lower_threshold", number(&THRESHOLD)).unwrap_or_default(),
         forwarding: forwarding::read(&mut map),
+    }
+}
+
+/// Fills in the ports that the real servers omit in `tree`, from which `document` was read.
+pub(super) fn complete_ports(document: &mut Document, tree: &Value) {
+    let ports = ServicePorts::new(document);
+    for (pool, written) in document.pools.iter_mut().zip(items(tree, "pools")) {
+        let PoolSource::Listed(listed) = &mut pool.source else { continue };
+        for (server, written) in listed.iter_mut().zip(items(written, "real_servers")) {
+            if entry(written, "port").is_none() {
+                server.port = ports.default_port(&pool.name);
+            }
+        }
     }
 }
 

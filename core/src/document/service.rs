@@ -5,6 +5,7 @@ pub(super) mod listen;
 pub(super) mod loopback;
 pub(super) mod persistence;
 mod references;
+mod server_ports;
 mod source_nat;
 
 use std::collections::BTreeSet;
@@ -15,7 +16,7 @@ use super::grammar::{
     validate_unique_names, write_duration, write_list,
 };
 use super::pool::check_path;
-use super::{discovery, forwarding, grammar};
+use super::{forwarding, grammar};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
 use crate::model::{
@@ -242,7 +243,7 @@ fn validate_references(
     }
     let dependencies = ["port", "fwmark", "forwarding"].map(|key| format!("{path}.{key}"));
     for (index, pool) in pools {
-        validate_real_server_ports(service, pool, index, &dependencies, findings);
+        server_ports::validate(service, pool, index, &dependencies, findings);
         validate_gue_checksum(service, pool, index, path, findings);
         validate_check_through_vip(service, pool, index, path, findings);
         loopback::validate(service, pool, index, path, findings);
@@ -307,67 +308,6 @@ fn validate_check_through_vip(
                 )
                 .hint("remove `through`, or give that service its own pool")
                 .depends_on([format!("{path}.forwarding")]);
-        }
-    }
-}
-
-/// Validates real server ports. Only NAT translates ports, so other real servers must use the service's port. A
-/// firewall mark service allows any port.
-fn validate_real_server_ports(
-    service: &Service,
-    pool: &Pool,
-    index: usize,
-    dependencies: &[String],
-    findings: &mut Findings,
-) {
-    let mut validate_port = |path: String, port: u16, forwarding: Forwarding| {
-        let mismatch = match (&service.listen, forwarding.keeps_ports()) {
-            (Listen::Port { port: service_port, .. }, true) => (port != *service_port).then(|| {
-                if *service_port == 0 {
-                    let reason = "matches all ports";
-                    (
-                        format!("{port} is a single port, but service `{}` {reason}", service.name),
-                        "write 0",
-                    )
-                } else {
-                    (
-                        format!(
-                            "{port} is not the port of service `{}` ({service_port})",
-                            service.name
-                        ),
-                        "only `forwarding: nat` translates ports",
-                    )
-                }
-            }),
-            (Listen::Port { port: service_port, .. }, false) => (port == 0 && *service_port != 0)
-                .then(|| {
-                    (
-                        format!(
-                            "0 means all ports, but service `{}` has a single port",
-                            service.name
-                        ),
-                        "set the port that the real server listens on",
-                    )
-                }),
-            (Listen::Mark { .. }, _) => None,
-        };
-        if let Some((message, hint)) = mismatch {
-            findings.add(path, message).hint(hint).depends_on(dependencies.iter().cloned());
-        }
-    };
-    match &pool.source {
-        PoolSource::Listed(listed) => {
-            for (server, real_server) in listed.iter().enumerate() {
-                let path = format!("pools[{index}].real_servers[{server}].port");
-                validate_port(path, real_server.port, service.forwarding_to(real_server));
-            }
-        }
-        PoolSource::Discovery(source) => {
-            // Other ports are known only after discovery. Real servers with a mismatched port are then left out of the
-            // IPVS table.
-            if let Some((key, port)) = discovery::fixed_port(source) {
-                validate_port(format!("pools[{index}].discovery.{key}"), port, service.forwarding);
-            }
         }
     }
 }

@@ -59,6 +59,7 @@ mod notifications;
 mod pool;
 mod publishing;
 mod routed;
+mod server_ports;
 mod sorry;
 mod source_nat;
 mod sources_and_labels;
@@ -315,7 +316,6 @@ fn out_of_range_faults_include_value_and_range() {
         ("vips.0.vrrp", tree!({ vrid: 1, version: 3, auth: { pass: "1111" } })),
         ("vips.0.vrrp", tree!({ vrid: 1, version: 3, advert_interval: "15ms" })),
         ("vips.0.vrrp", tree!({ vrid: 1, version: 3, advert_interval: "41s" })),
-        ("pools.0.real_servers.0.port", tree!(0)),
         ("pools.0.real_servers.0.port", tree!(70000)),
         ("pools.0.real_servers.0.weight", tree!(2147483648)),
         ("pools.0.min_healthy", tree!(65536)),
@@ -353,7 +353,6 @@ fn out_of_range_faults_include_value_and_range() {
     vips[0].vrrp.auth: VRRP version 3 has no authentication; remove it, or set `version: 2`
     vips[0].vrrp.advert_interval: 15ms is not valid in VRRP version 3: expected 10ms to 40950ms in steps of 10ms
     vips[0].vrrp.advert_interval: 41s is not valid in VRRP version 3: expected 10ms to 40950ms in steps of 10ms
-    pools[0].real_servers[0].port: 0 is not the port of service `web` (80); only `forwarding: nat` translates ports
     pools[0].real_servers[0].port: 70000 is outside 0 to 65535
     pools[0].real_servers[0].weight: 2147483648 is outside 0 to 2147483647
     pools[0].min_healthy: 65536 is outside 0 to 65535
@@ -476,7 +475,7 @@ fn conflicts_and_dangling_references_are_rejected() {
     # pools.0.real_servers.1
     pools[0].real_servers[1]: 10.0.0.3:80 is already listed as pools[0].real_servers[0]
     # pools.0.real_servers.1
-    pools[0].real_servers[1].port: 8080 is not the port of service `web` (80); only `forwarding: nat` translates ports
+    pools[0].real_servers[1].port: 8080 is not the port of service `web` (80); omit it to use the service's, because only `forwarding: nat` translates ports
     # pools.0.real_servers.1
     pools[0].real_servers[1].address: 192.0.2.100 is an address of VIP group `web`; use the real server's own address
     # pools.0.discovery
@@ -506,7 +505,6 @@ fn missing_and_duplicate_keys_are_reported() {
         "pools.0.name",
         "pools.0.real_servers",
         "pools.0.real_servers.0.address",
-        "pools.0.real_servers.0.port",
         "services.0.name",
         "services.0.vip",
         "services.0.port",
@@ -532,7 +530,6 @@ fn missing_and_duplicate_keys_are_reported() {
     pools[0].name: is missing
     pools[0].real_servers: is missing; set `real_servers` or `discovery`; an empty pool is `real_servers: []`
     pools[0].real_servers[0].address: is missing
-    pools[0].real_servers[0].port: is missing
     services[0].name: is missing
     services[0].vip: is missing
     services[0].port: is missing; set `port` or `fwmark`

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use crate::model::{Encapsulation, Protocol, TunnelChecksum};
+use crate::model::{Encapsulation, Protocol, TunnelChecksum, service_ports};
 
 /// An IPVS table: services with their destinations.
 pub type Table = BTreeMap<ServiceKey, VirtualService>;
@@ -25,6 +25,25 @@ pub enum ServiceKey {
         /// The mark, not 0.
         mark: u32,
     },
+}
+
+impl ServiceKey {
+    /// Returns the destination that a pool's real server has in this service: port 0 becomes the service's port.
+    #[must_use]
+    pub const fn destination(self, real_server: SocketAddr) -> SocketAddr {
+        match self {
+            Self::Address { port, .. } => service_ports::destination(real_server, port),
+            Self::Mark { .. } => real_server,
+        }
+    }
+
+    /// Returns the addresses under which a pool can list a `destination` of this service.
+    pub fn listed_as(self, destination: SocketAddr) -> impl Iterator<Item = SocketAddr> {
+        let without_port = SocketAddr::new(destination.ip(), 0);
+        let has_alias =
+            without_port != destination && self.destination(without_port) == destination;
+        std::iter::once(destination).chain(has_alias.then_some(without_port))
+    }
 }
 
 impl std::fmt::Display for ServiceKey {

@@ -12,7 +12,8 @@ use crate::health::Unhealthy;
 use crate::kernel_diff::RealServerConfig;
 use crate::model::address_families::{allows_mixed_families, can_serve_vip};
 use crate::model::{
-    Forwarding, Listen, Member, NewServers, OnFailure, Pool, RealServer, Scheduler, Service,
+    Forwarding, Listen, Member, NewServers, OnFailure, Pool, PoolSource, RealServer, Scheduler,
+    Service,
 };
 
 const NODE_REMOVED_REASON: &str =
@@ -156,7 +157,7 @@ pub(super) fn assess_real_servers<'a>(
             director.map(|director| routing_loop_message(director, group)).or(nat)
         });
         let config_obstacle = unroutable
-            .or_else(|| service_incompatibility(service, forwarding, &real_server))
+            .or_else(|| service_incompatibility(service, pool, forwarding, &real_server))
             .map(|description| Remedy::EditDocument.into_obstacle(description));
         let obstacle = config_obstacle.or_else(|| match node {
             Some(node) => readiness_obstacle(lookup, service, &real_server, node, vip),
@@ -254,6 +255,7 @@ pub(super) fn drains_on_failure(pool: &Pool, service: &Service) -> bool {
 /// real servers.
 fn service_incompatibility(
     service: &Service,
+    pool: &Pool,
     forwarding: Forwarding,
     real_server: &RealServer,
 ) -> Option<String> {
@@ -261,7 +263,9 @@ fn service_incompatibility(
         return Some(reason);
     }
     let Listen::Port { port, .. } = service.listen else { return None };
-    (forwarding.keeps_ports() && real_server.port != port).then(|| {
+    // Only the document can leave the port to the service. From a source, port 0 is a mistake.
+    let uses_service_port = real_server.port == 0 && matches!(pool.source, PoolSource::Listed(_));
+    (forwarding.keeps_ports() && real_server.port != port && !uses_service_port).then(|| {
         let method = forwarding.name();
         format!(
             "port {} differs from the service's port {port}, and {method} does not translate ports",

@@ -213,7 +213,7 @@ pub fn real_server_availability(state: &State) -> Vec<RealServerAvailability> {
             let assessments = eligibility::assess_real_servers(&mut lookup, service, pool, address);
             availability.extend(assessments.iter().map(|it| RealServerAvailability {
                 service: service_key(service, address),
-                real_server: it.real_server.socket_addr(),
+                real_server: service.destination(it.real_server.socket_addr()),
                 up: it.is_up(),
             }));
         }

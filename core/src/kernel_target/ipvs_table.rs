@@ -102,16 +102,20 @@ fn plan_destinations<'a>(
         tiers.into_iter().partition(|tier| tier.is_active);
     for tier in active_tiers.into_iter().chain(inactive_tiers) {
         let weights = WeightScaler::new(lookup.state, service, &tier);
-        for assessment in tier.assessments.iter().filter(|assessment| assessment.serving) {
+        // Port 0 and the service's port are one destination, which an entry with weight 0 must not shadow.
+        let serving = tier.assessments.iter().filter(|assessment| assessment.serving);
+        let (weighted, idle): (Vec<_>, Vec<_>) = serving.partition(|it| it.real_server.weight > 0);
+        for assessment in weighted.into_iter().chain(idle) {
             let real_server = &assessment.real_server;
+            let address = service.destination(real_server.socket_addr());
             // If a real server is in several pools, the active pool's settings apply.
-            destinations.entry(real_server.socket_addr()).or_insert_with(|| {
+            destinations.entry(address).or_insert_with(|| {
                 if real_server.weight == 0 && service.scheduler == Scheduler::Mh {
                     let weight = match &assessment.suspicion {
                         Some(suspicion) => weights.ipvs_weight(&suspicion.unsuspected),
                         None => weights.resting_weight(assessment.inputs.listed_weight),
                     };
-                    resting.insert(real_server.socket_addr(), weight);
+                    resting.insert(address, weight);
                 }
                 Destination {
                     weight: weights.ipvs_weight(real_server),

@@ -34,6 +34,7 @@ pub fn required_listen_addresses(state: &State, member: &Member) -> BTreeSet<Lis
                 .filter(|real_server| member.addresses.contains(&real_server.address))
             {
                 let keeps_destination = service.forwarding_to(real_server).keeps_ports();
+                let port = service.destination(real_server.socket_addr()).port();
                 let served = service.served(vip);
                 let usable_vips = served.filter(|vip| {
                     can_serve_vip(
@@ -45,7 +46,7 @@ pub fn required_listen_addresses(state: &State, member: &Member) -> BTreeSet<Lis
                 });
                 addresses.extend(usable_vips.map(|vip| {
                     let address = if keeps_destination { vip } else { real_server.address };
-                    ListenAddress { protocol, at: SocketAddr::new(address, real_server.port) }
+                    ListenAddress { protocol, at: SocketAddr::new(address, port) }
                 }));
             }
         }

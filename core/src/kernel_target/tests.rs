@@ -18,6 +18,7 @@ mod overrides;
 mod readiness;
 mod reported_addresses;
 mod routed;
+mod shared_pools;
 mod sorry;
 mod suspects;
 mod trials;

@@ -181,7 +181,7 @@ impl PoolSource {
 pub struct RealServer {
     /// The real server's IP address. If it belongs to a fleet member, that node must report ready to get traffic.
     pub address: IpAddr,
-    /// 1 to 65535. Except with NAT, it must equal the service's port, which is 0 for an all-ports service.
+    /// 0 keeps the port that the client used. Except with NAT, any other port must equal the service's.
     pub port: u16,
     /// 0 to 2^31-1; 0 gets no new connections. Default 1.
     pub weight: u32,

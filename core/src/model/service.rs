@@ -1,10 +1,10 @@
 //! A virtual service.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use super::{Forwarding, RealServer, Vip};
+use super::{Forwarding, RealServer, Vip, service_ports};
 
 /// A service, which becomes one IPVS virtual service per address, or per address family if it uses a firewall mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +75,18 @@ impl Service {
     /// Returns the addresses of `vip` that the service listens on.
     pub fn served<'a>(&'a self, vip: &'a Vip) -> impl Iterator<Item = IpAddr> + 'a {
         vip.served().filter(|address| self.addresses.is_empty() || self.addresses.contains(address))
+    }
+
+    /// Returns the service's port if it has a single one, and 0 otherwise.
+    #[must_use]
+    pub const fn port(&self) -> u16 {
+        if let Listen::Port { port, .. } = self.listen { port } else { 0 }
+    }
+
+    /// Returns the IPVS destination of a real server, which has the service's port in place of port 0.
+    #[must_use]
+    pub const fn destination(&self, real_server: SocketAddr) -> SocketAddr {
+        service_ports::destination(real_server, self.port())
     }
 
     /// Returns the forwarding method for a real server.

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use super::State;
 use crate::health::Unhealthy;
 use crate::model::{NewServers, Pool, RealServer};
+use crate::version::Feature;
 
 /// For each new real server: the names of the pools in which it starts as down.
 pub(super) struct UnprobedServers(BTreeMap<SocketAddr, Vec<String>>);
@@ -26,8 +27,12 @@ impl State {
                 self.document().pool(&pool.name).map_or(&[][..], |it| self.real_servers(it));
             let current: BTreeSet<SocketAddr> =
                 current.iter().map(RealServer::socket_addr).collect();
+            let is_kept = |server: &&RealServer| {
+                current.contains(&server.socket_addr())
+                    || self.continues_healthy_server(pool, server, &current)
+            };
             let (kept, mut added): (Vec<&RealServer>, Vec<&RealServer>) =
-                servers.iter().partition(|it| current.contains(&it.socket_addr()));
+                servers.iter().partition(is_kept);
             if pool.new_servers == NewServers::Auto {
                 let is_ready = |server: &&RealServer| {
                     self.is_up(pool, server) && self.weight_after_overrides(server, None) > 0
@@ -52,6 +57,21 @@ impl State {
             }
         }
         UnprobedServers(new)
+    }
+
+    /// Whether `server` is one of the healthy `current` servers of `pool`, whose port changes to or from 0. That
+    /// happens when a pool gains or loses a service on another port.
+    fn continues_healthy_server(
+        &self,
+        pool: &Pool,
+        server: &RealServer,
+        current: &BTreeSet<SocketAddr>,
+    ) -> bool {
+        let last_port = if server.port == 0 { u16::MAX } else { 0 };
+        let earlier =
+            SocketAddr::new(server.address, 0)..=SocketAddr::new(server.address, last_port);
+        self.allows(Feature::SHARED_POOLS)
+            && current.range(earlier).any(|it| self.health_fault(&pool.name, *it).is_none())
     }
 
     pub(super) fn mark_unprobed(&mut self, servers: UnprobedServers) {

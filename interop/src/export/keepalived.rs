@@ -10,7 +10,7 @@ mod virtual_routers;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use lvsmesh_core::model::{
     Auth, Check, Checksum, Document, Encapsulation, Forwarding, Garp, Listen, Mail, MailTls,
@@ -451,17 +451,23 @@ impl Writer {
             if out.agent_file.notify.down_at_stop.contains(&service_key) {
                 out.write_line("omega");
             }
-            out.write_quorum_and_sorry_server(document, pool, ipv6);
+            out.write_quorum_and_sorry_server(document, service, pool, ipv6);
             out.write_server_scripts("quorum", &service_key, None);
             for real_server in real_servers {
-                out.write_real_server(real_server, &pool.checks, &service_key);
+                out.write_real_server(service, real_server, &pool.checks, &service_key);
             }
         });
     }
 
     /// Writes a pool's quorum and sorry server. keepalived supports one sorry server and does not health-check it, so
     /// this uses the sorry pool's first real server of the given family.
-    fn write_quorum_and_sorry_server(&mut self, document: &Document, pool: &Pool, ipv6: bool) {
+    fn write_quorum_and_sorry_server(
+        &mut self,
+        document: &Document,
+        service: &Service,
+        pool: &Pool,
+        ipv6: bool,
+    ) {
         let Some(sorry) = &pool.sorry else { return };
         self.write_line(format_args!("quorum {}", sorry.quorum));
         if sorry.hysteresis > 0 {
@@ -472,7 +478,7 @@ impl Writer {
             PoolSource::Listed(listed) => listed.iter().find(|it| it.address.is_ipv6() == ipv6),
             PoolSource::Discovery(_) => None,
         });
-        let Some(RealServer { address, port, forwarding, .. }) = listed else {
+        let Some(server) = listed else {
             let family = if ipv6 { "IPv6" } else { "IPv4" };
             self.add_note(format!(
                 "pool {}: no sorry server, because pool {} has no {family} real server",
@@ -480,9 +486,9 @@ impl Writer {
             ));
             return;
         };
-        let port = if *port == 0 { String::new() } else { format!(" {port}") };
-        self.write_line(format_args!("sorry_server {address}{port}"));
-        if let Some(forwarding) = forwarding {
+        let destination = format_destination(service.destination(server.socket_addr()));
+        self.write_line(format_args!("sorry_server {destination}"));
+        if let Some(forwarding) = &server.forwarding {
             self.write_line(format_args!(
                 "sorry_server_lvs_method {}",
                 format_lvs_method(*forwarding)
@@ -506,12 +512,17 @@ impl Writer {
         }
     }
 
-    fn write_real_server(&mut self, real_server: &RealServer, checks: &[Check], service_key: &str) {
+    fn write_real_server(
+        &mut self,
+        service: &Service,
+        real_server: &RealServer,
+        checks: &[Check],
+        service_key: &str,
+    ) {
         let socket_addr = real_server.socket_addr();
-        let RealServer { address, port, weight, upper_threshold, lower_threshold, forwarding } =
-            real_server;
-        let port = if *port == 0 { String::new() } else { format!(" {port}") };
-        self.write_block(format_args!("real_server {address}{port}"), |out| {
+        let destination = service.destination(socket_addr);
+        let RealServer { weight, upper_threshold, lower_threshold, forwarding, .. } = real_server;
+        self.write_block(format_args!("real_server {}", format_destination(destination)), |out| {
             out.write_line(format_args!("weight {weight}"));
             if let Some(forwarding) = forwarding {
                 out.write_line(format_args!("lvs_method {}", format_lvs_method(*forwarding)));
@@ -524,11 +535,19 @@ impl Writer {
                 }
             }
             let default_interval = checks.first().map(|check| check.interval).unwrap_or_default();
-            out.write_server_scripts("notify", service_key, Some(socket_addr));
+            out.write_server_scripts("notify", service_key, Some(destination));
             for check in checks.iter().filter(|check| check.is_for(socket_addr)) {
                 out.write_check(check, socket_addr, default_interval);
             }
         });
+    }
+}
+
+/// Formats the address of a real server, and its port unless that is 0.
+fn format_destination(destination: SocketAddr) -> String {
+    match destination.port() {
+        0 => destination.ip().to_string(),
+        port => format!("{} {port}", destination.ip()),
     }
 }
 

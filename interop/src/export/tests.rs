@@ -292,6 +292,26 @@ fn exports_for_two_directors_differ_only_in_router_id_and_priority() {
     assert_eq!(second.replace("priority 99", "priority 100"), export_for("lvs-1"));
 }
 
+#[test]
+fn real_server_with_port_0_is_exported_with_the_port_of_each_service() {
+    let server = |last_octet| vec![RealServer::new([192, 168, 3, last_octet].into(), 0, 1)];
+    let sorry = Some(lvsmesh_core::model::Sorry::new("spare"));
+    let document = Document {
+        vips: vec![sample_vip_group()],
+        pools: vec![Pool { sorry, ..Pool::new("web", server(3)) }, Pool::new("spare", server(9))],
+        services: vec![
+            Service::new("http", "web", 80, "web"),
+            Service::new("https", "web", 443, "web"),
+        ],
+        ..Document::default()
+    };
+    let text = keepalived::export(&document, None, &keepalived::ExportContext::default()).text;
+    for port in [80, 443] {
+        assert!(text.contains(&format!("real_server 192.168.3.3 {port} {{")), "{text}");
+        assert!(text.contains(&format!("sorry_server 192.168.3.9 {port}\n")), "{text}");
+    }
+}
+
 fn sample_vip_group() -> Vip {
     let vrrp = lvsmesh_core::model::Vrrp {
         virtual_mac: false,

@@ -325,6 +325,7 @@ impl Tier<'_> {
         let row = |status: &v1::RealServerStatus| {
             let address: SocketAddr = status.address.parse().ok()?;
             let settings = listed.get(&address);
+            let address = key.destination(address);
             let forwarding = settings.map_or(service.forwarding, |it| service.forwarding_to(it));
             let is_tunnel = matches!(forwarding, Forwarding::Tunnel(_));
             (is_tunnel || address.is_ipv6() == is_ipv6(key)).then(|| RealServer {

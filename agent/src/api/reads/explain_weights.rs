@@ -252,8 +252,12 @@ fn annotate_missing_listeners(
     not_listening: &BTreeMap<String, Vec<String>>,
 ) {
     for real_server in &mut pool.real_servers {
-        let address = &real_server.address;
-        // With NAT, packets arrive at the real server's own address.
+        // With NAT, packets arrive at the real server's own address. Port 0 stands for the service's.
+        let service_port = listens.first().and_then(|it| Some(it.rsplit_once(':')?.1));
+        let address = match real_server.address.strip_suffix(":0").zip(service_port) {
+            Some((host, port)) => format!("{host}:{port}"),
+            None => real_server.address.clone(),
+        };
         let is_relevant = |endpoint: &&String| {
             listens.contains(endpoint)
                 || endpoint.split_once(' ').is_some_and(|(_, at)| at == address)
@@ -273,11 +277,12 @@ fn annotate_missing_listeners(
 fn kernel_weights(
     director: &DirectorTables,
     listens: &[ServiceKey],
-    address: SocketAddr,
+    real_server: SocketAddr,
 ) -> Vec<v1::KernelWeight> {
     let Ok(destinations) = &director.observed else { return vec![] };
     let mut weights = Vec::new();
     for key in listens {
+        let address = key.destination(real_server);
         let observed = destinations.get(&(*key, address));
         let desired =
             director.desired.get(key).and_then(|service| service.destinations.get(&address));

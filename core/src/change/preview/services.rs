@@ -162,8 +162,10 @@ fn views_by_name(state: &State) -> Views {
     explain(state).into_iter().map(|view| (view.name.clone(), view)).collect()
 }
 
+/// Returns the IPVS destinations that get new connections.
 fn ready_servers(view: &ServiceView) -> BTreeSet<SocketAddr> {
-    view.real_servers.iter().filter(|it| it.is_ready()).map(|it| it.address).collect()
+    let destination = |server| view.listens.first().map_or(server, |key| key.destination(server));
+    view.real_servers.iter().filter(|it| it.is_ready()).map(|it| destination(it.address)).collect()
 }
 
 /// Reports the ports of the `working` services that no service has afterwards. An address that goes away altogether is

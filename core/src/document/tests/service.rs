@@ -109,7 +109,6 @@ fn invalid_service_settings_are_rejected_with_a_reason() {
         &[("addresses", tree!(["192.0.2.101", "10.9.9.9", "192.0.2.100", "192.0.2.100"]))],
         &[("gateway", tree!("web"))],
         &[("forwarding", tree!("nat")), ("gateway", tree!("inside"))],
-        &[("forwarding", tree!("nat")), ("pools.0.real_servers.0.port", tree!(0))],
         &[
             ("pools.0.real_servers.0.upper_threshold", tree!(5)),
             ("pools.0.real_servers.0.lower_threshold", tree!(6)),
@@ -133,7 +132,7 @@ fn invalid_service_settings_are_rejected_with_a_reason() {
     # port, pools.0.real_servers.0.port
     services[0].port: 0 means all ports, which requires persistence; set `persistence`, or set a port
     # port, persistence
-    pools[0].real_servers[0].port: 80 is a single port, but service `web` matches all ports; write 0
+    pools[0].real_servers[0].port: 80 is a single port, but service `web` matches all ports; omit it to use the service's, because only `forwarding: nat` translates ports
     # fwmark
     services[0].fwmark: 0 is outside 1 to 4294967295
     # fwmark, port
@@ -178,8 +177,6 @@ fn invalid_service_settings_are_rejected_with_a_reason() {
     services[0].gateway: only NAT connections need a return route through the director; remove it, or set `forwarding: nat`
     # forwarding, gateway
     services[0].gateway: no VIP group is named "inside"; use a name from `vips`
-    # forwarding, pools.0.real_servers.0.port
-    pools[0].real_servers[0].port: 0 means all ports, but service `web` has a single port; set the port that the real server listens on
     # pools.0.real_servers.0.upper_threshold, pools.0.real_servers.0.lower_threshold
     pools[0].real_servers[0].lower_threshold: 6 is above upper_threshold, 5; the kernel requires lower_threshold to be at most upper_threshold
     # fleet.ipvs.sysctls.values

@@ -59,7 +59,7 @@ fn invalid_sorry_pool_settings_are_rejected() {
     pools[0].quorum: 0 is outside 1 to 2147483647
     pools[0].hysteresis: 2 is not below the quorum, 2; the pool goes down below `quorum` minus `hysteresis`, which must be at least 1
     pools[0].quorum: expected an integer, found the string "2"; remove the quotes
-    pools[2].real_servers[0].port: 81 is not the port of service `web` (80); only `forwarding: nat` translates ports
+    pools[2].real_servers[0].port: 81 is not the port of service `web` (80); omit it to use the service's, because only `forwarding: nat` translates ports
     "#);
 }
 

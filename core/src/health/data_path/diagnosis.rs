@@ -161,7 +161,8 @@ pub fn diagnose(listener: &Listener, server: &Server, evidence: Evidence) -> Opt
     }
     let reset = direct.or(failed_probe.map(|it| it.reply)) == Some(Reply::Reset);
     if reset || (no_listener && direct != Some(Reply::Accepted)) {
-        let address = listener.arrival(server, listener.port().unwrap_or(server.address.port()));
+        let own_port = listener.service.destination(server.address).port();
+        let address = listener.arrival(server, listener.port().unwrap_or(own_port));
         let fix =
             format!("on {host}, bind the server to {address} or to all addresses; see `ss -lntu`");
         return Some(Diagnosis::new(

@@ -74,12 +74,7 @@ impl Listener {
     #[must_use]
     pub fn server(&self, destination: SocketAddr) -> Option<&Server> {
         let same_host = self.servers.iter().filter(|it| it.address.ip() == destination.ip());
-        same_host.min_by_key(|it| it.address != destination)
-    }
-
-    /// Returns the service's port if it has a single one, and 0 otherwise.
-    pub(super) const fn listen_port(&self) -> u16 {
-        if let Listen::Port { port, .. } = self.service.listen { port } else { 0 }
+        same_host.min_by_key(|it| self.service.destination(it.address) != destination)
     }
 
     /// Whether TCP connections to `port` may belong to this listener.

@@ -154,7 +154,7 @@ impl Monitor {
             }
             self.listener_states.push(state);
             self.listener_indexes_by_address
-                .entry((listener.vip, listener.listen_port()))
+                .entry((listener.vip, listener.service.port()))
                 .or_default()
                 .push(index);
         }

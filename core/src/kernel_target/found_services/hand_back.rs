@@ -37,7 +37,7 @@ pub fn hand_back(state: &State, observed: &Table, keys: &BTreeSet<ServiceKey>) -
                     upper: server.upper_threshold,
                     lower: server.lower_threshold,
                 };
-                (server.socket_addr(), destination)
+                (service.destination(server.socket_addr()), destination)
             });
             let entry = VirtualService {
                 spec: service_spec(service, address, false, false),

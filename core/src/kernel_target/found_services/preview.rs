@@ -93,18 +93,18 @@ fn list_changes(
     let diff = ipvs_table::diff(&extent, Some(observed), desired, &BTreeSet::new(), "the document");
     let ops = [diff.reductions, diff.services, diff.removals, diff.additions].concat();
     let mut changes: Vec<String> =
-        ops.iter().take(MAX_LISTED_CHANGES).map(|op| describe(op, view)).collect();
+        ops.iter().take(MAX_LISTED_CHANGES).map(|op| describe(op, key, view)).collect();
     if ops.len() > MAX_LISTED_CHANGES {
         changes.push(format!("would make {} more changes", ops.len() - MAX_LISTED_CHANGES));
     }
     changes
 }
 
-fn describe(op: &Op, view: &ServiceView) -> String {
+fn describe(op: &Op, key: ServiceKey, view: &ServiceView) -> String {
     let cause = |address: &SocketAddr| {
         let sorry_servers = view.sorry.iter().flat_map(|sorry| &sorry.real_servers);
         let mut servers = view.real_servers.iter().chain(sorry_servers);
-        servers.find(|it| it.address == *address)?.reason.as_deref()
+        servers.find(|it| key.destination(it.address) == *address)?.reason.as_deref()
     };
     let Action::Table(action) = &op.action else { return format!("would {}", op.action) };
     match action {

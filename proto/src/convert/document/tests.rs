@@ -77,7 +77,7 @@ fn advert_sources_and_address_labels_round_trip() {
 fn validation_errors_have_document_paths() {
     let mut wire = minimal_document();
     wire.vips[0].vrrp.as_mut().unwrap().vrid = 300;
-    wire.pools[0].real_servers[0].port = None;
+    wire.pools[0].real_servers[0].port = Some(70_000);
     wire.pools[0].check.as_mut().unwrap().kind = 0;
     wire.pools.push(v1::Pool {
         name: "found".into(),
@@ -92,7 +92,7 @@ fn validation_errors_have_document_paths() {
         faults,
         [
             "vips[0].vrrp.vrid: 300 is outside 1 to 255",
-            "pools[0].real_servers[0].port: is missing",
+            "pools[0].real_servers[0].port: 70000 is outside 0 to 65535",
             "pools[0].check.kind: is missing",
             "pools[1].discovery: expected exactly one discovery source; use `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes`, `nacos` or `push`",
             "services[0].scheduler: expected a scheduler, found the number 99",

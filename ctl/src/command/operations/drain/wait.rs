@@ -169,6 +169,8 @@ async fn count_fleet_connections(
         .ok()?;
     let groups: Vec<&v1::RoutedStatus> = status.vips.iter().flat_map(|vip| &vip.routed).collect();
     let routed: BTreeSet<&String> = groups.iter().flat_map(|it| &it.ipvs_services).collect();
+    let destinations = drained_destinations(&status, drained);
+    let destinations: BTreeSet<&str> = destinations.iter().map(String::as_str).collect();
     let count_on_node = async |node: &str, is_routed: bool| {
         let request = v1::ListIpvsRequest { node: node.to_owned() };
         let mut table = client
@@ -179,14 +181,14 @@ async fn count_fleet_connections(
             ServiceKey::try_from(it).is_ok_and(|key| routed.contains(&key.to_string())) == is_routed
         });
         remove_services_of_other_holders(&mut table, &status.vips);
-        let count = count_table_connections(&table, drained, services);
+        let count = count_table_connections(&table, &destinations, services);
         // A drain does not change the weights of unmanaged services.
         let foreign: Vec<&String> =
             status.nodes.iter().filter(|it| it.name == node).flat_map(|it| &it.foreign).collect();
         table.services.retain(|it| {
             ServiceKey::try_from(it).is_ok_and(|key| !foreign.contains(&&key.to_string()))
         });
-        let is_scheduled = count_table_connections(&table, drained, services).is_scheduled;
+        let is_scheduled = count_table_connections(&table, &destinations, services).is_scheduled;
         Some(OpenConnections { is_scheduled, ..count })
     };
     let uncounted_directors = unknown_directors.update(&groups, Instant::now());
@@ -233,6 +235,23 @@ async fn count_fleet_connections(
         includes_unsynced,
         uncounted_directors,
     })
+}
+
+/// Returns the IPVS destinations of the `drained` real servers. One with port 0 has the port of each of its services.
+fn drained_destinations(status: &v1::StatusResponse, drained: &BTreeSet<&str>) -> BTreeSet<String> {
+    let mut destinations: BTreeSet<String> = drained.iter().map(ToString::to_string).collect();
+    for service in &status.services {
+        let Some((_, port)) = service.listens.first().and_then(|it| it.rsplit_once(':')) else {
+            continue;
+        };
+        let sorry_servers = service.sorry.iter().flat_map(|sorry| &sorry.real_servers);
+        let servers =
+            service.real_servers.iter().chain(sorry_servers).map(|it| it.address.as_str());
+        let hosts =
+            servers.filter(|it| drained.contains(it)).filter_map(|it| it.strip_suffix(":0"));
+        destinations.extend(hosts.map(|host| format!("{host}:{port}")));
+    }
+    destinations
 }
 
 /// Whether a VIP group that may have connections to the `drained` real servers has no holder. With named failover sets,
@@ -426,6 +445,28 @@ mod tests {
             remove_services_of_other_holders(&mut table, &vips);
             assert_eq!(table.services.iter().map(|it| it.port).collect::<Vec<_>>(), expected);
         }
+    }
+
+    #[test]
+    fn server_with_port_0_is_counted_on_the_ports_of_its_own_services() {
+        let service = |(listen, server): (&str, &str)| v1::ServiceStatus {
+            listens: vec![listen.to_owned()],
+            real_servers: vec![v1::RealServerStatus {
+                address: server.into(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let services = [
+            ("tcp 192.0.2.9:443", "192.0.2.3:0"),
+            ("fwmark 7", "192.0.2.3:0"),
+            ("tcp 192.0.2.9:22", "192.0.2.3:22"),
+            ("tcp 192.0.2.9:80", "192.0.2.4:0"),
+        ];
+        let status =
+            v1::StatusResponse { services: services.map(service).into(), ..Default::default() };
+        let destinations = drained_destinations(&status, &["192.0.2.3:0"].into());
+        assert_eq!(Vec::from_iter(destinations), ["192.0.2.3:0", "192.0.2.3:443"]);
     }
 
     #[test]
