@@ -1,12 +1,12 @@
 //! `lvsctl realserver`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
-use lvsmesh_core::model::Listen;
 use lvsmesh_core::model::text::is_name;
-use lvsmesh_core::model::{Document, PoolSource, RealServer};
+use lvsmesh_core::model::{Document, PoolSource, RealServer, ServicePorts};
 use lvsmesh_proto::v1;
 
 use super::edit_object_fields::submit_edit;
@@ -19,7 +19,7 @@ use crate::output::Outcome;
 
 const EXAMPLES: &str = "\
 Examples:
-  lvsctl realserver add 192.168.3.4:80 --pool web
+  lvsctl realserver add 192.168.3.4 --pool web
   lvsctl realserver set 192.168.3.3 --weight 0             no new connections
   lvsctl realserver set 192.168.3.3:80 --weight 3 --pool web
   lvsctl realserver remove 192.168.3.3 --drain 10m         after its connections have ended";
@@ -39,8 +39,9 @@ pub(crate) enum Realserver {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Add {
-    /// ADDRESS or ADDRESS:PORT. The default port is the service's.
-    #[arg(value_name = "ADDRESS[:PORT]")]
+    /// A node's name, ADDRESS or ADDRESS:PORT. The default port is that of the pool's first real server, or else the
+    /// service's.
+    #[arg(value_name = "REAL SERVER", add = Names::Nodes)]
     which: RealServerRef,
 
     /// The pool.
@@ -114,6 +115,17 @@ impl FromStr for RealServerRef {
     }
 }
 
+impl RealServerRef {
+    /// Returns the IP addresses that the argument stands for.
+    async fn addresses(&self, options: &Options) -> Result<Vec<IpAddr>, Failure> {
+        match self {
+            Self::Address(address) => Ok(vec![*address]),
+            Self::AddressAndPort(socket_addr) => Ok(vec![socket_addr.ip()]),
+            Self::Node(name) => fetch_node_addresses(&options.client()?, name).await,
+        }
+    }
+}
+
 impl fmt::Display for RealServerRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -135,8 +147,10 @@ impl Realserver {
         match self {
             Self::Add(Add { which: target, pool, weight, change_options }) => {
                 let description = format!("add {target} to pool {pool}");
+                change_options.validate()?;
+                let addresses = target.addresses(options).await?;
                 submit_edit(options, change_options, &description, |document, _| {
-                    add_real_server(document, &target, &pool, weight)
+                    add_real_server(document, &target, &addresses, &pool, weight)
                 })
                 .await
             }
@@ -166,55 +180,69 @@ async fn fetch_node_addresses(client: &Client, name: &str) -> Result<Vec<IpAddr>
     Ok(node.addresses.iter().filter_map(|address| address.parse().ok()).collect())
 }
 
+/// Adds `target`, which stands for `addresses`, once for each IP version that the pool uses.
 fn add_real_server(
     document: &Document,
     target: &RealServerRef,
+    addresses: &[IpAddr],
     pool: &str,
     weight: u32,
 ) -> Result<Document, Failure> {
-    let new = match target {
-        RealServerRef::Address(address) => {
-            RealServer::new(*address, default_port(document, pool), weight)
-        }
-        RealServerRef::AddressAndPort(socket_addr) => {
-            RealServer::new(socket_addr.ip(), socket_addr.port(), weight)
-        }
-        RealServerRef::Node(name) => {
-            let message = format!("`{name}` is not an address");
-            return Err(
-                Failure::usage(message).with_hint("`lvsctl node list` shows the nodes' addresses")
-            );
-        }
-    };
-    let mut document = document.clone();
-    let Some(target_pool) = document.pools.iter_mut().find(|one| one.name == pool) else {
+    let mut changed = document.clone();
+    let Some(target_pool) = changed.pools.iter_mut().find(|one| one.name == pool) else {
         return Err(Failure::new(Exit::NotFound, format!("pool `{pool}` not found")));
     };
     let PoolSource::Listed(listed) = &mut target_pool.source else {
         let message = format!("the real servers of {pool} come from service discovery");
         return Err(Failure::new(Exit::Failed, message).with_hint("add it in the discovery source"));
     };
-    if listed.iter().any(|one| one.socket_addr() == new.socket_addr()) {
+    let port = match (target, listed.first()) {
+        (RealServerRef::AddressAndPort(socket_addr), _) => socket_addr.port(),
+        (RealServerRef::Address(_) | RealServerRef::Node(_), Some(first)) => first.port,
+        (RealServerRef::Address(_) | RealServerRef::Node(_), None) => {
+            ServicePorts::new(document).default_port(pool)
+        }
+    };
+    let mut new = usable_addresses(document, pool, listed, addresses);
+    for server in listed.iter().filter(|it| it.port == port && addresses.contains(&it.address)) {
+        new.retain(|address| address.is_ipv6() != server.address.is_ipv6());
+    }
+    if new.is_empty() {
         let message = format!("pool `{pool}` already lists {target}");
         return Err(Failure::new(Exit::Failed, message)
             .with_hint("change its weight with `lvsctl realserver set`"));
     }
-    listed.push(new);
-    Ok(document)
+    if ip_versions(new.iter().copied()).len() < new.len() {
+        let new: Vec<String> = new.iter().map(ToString::to_string).collect();
+        let message = format!("node `{target}` has several addresses: {}", new.join(", "));
+        return Err(Failure::usage(message).with_hint("name the address to add"));
+    }
+    listed.extend(new.into_iter().map(|address| RealServer::new(address, port, weight)));
+    Ok(changed)
 }
 
-/// Returns the port of the pool's first real server, or else of its first service. Port 0 keeps the client's
-/// destination port.
-fn default_port(document: &Document, pool: &str) -> u16 {
-    let listed = document.pool(pool).and_then(|pool| match &pool.source {
-        PoolSource::Listed(listed) => listed.first().map(|first| first.port),
-        PoolSource::Discovery(_) => None,
-    });
-    let service = document.services.iter().find(|service| service.pool == pool);
-    listed.unwrap_or(match service.map(|service| &service.listen) {
-        Some(Listen::Port { port, .. }) => *port,
-        Some(Listen::Mark { .. }) | None => 0,
-    })
+/// Returns the `addresses` that have an IP version of the pool's real servers, or of its VIPs if it has none. Returns
+/// all if none has, because a tunnel can carry the other version.
+fn usable_addresses(
+    document: &Document,
+    pool: &str,
+    listed: &[RealServer],
+    addresses: &[IpAddr],
+) -> Vec<IpAddr> {
+    let versions = if listed.is_empty() {
+        let services = document.services.iter().filter(|it| it.pool == pool);
+        ip_versions(services.filter_map(|it| Some(it.served(document.vip(&it.vip)?))).flatten())
+    } else {
+        ip_versions(listed.iter().map(|it| it.address))
+    };
+    let usable: Vec<IpAddr> =
+        addresses.iter().copied().filter(|it| versions.contains(&it.is_ipv6())).collect();
+    if usable.is_empty() { addresses.to_vec() } else { usable }
+}
+
+/// Returns the IP versions of `addresses`, as whether they are IPv6.
+fn ip_versions(addresses: impl Iterator<Item = IpAddr>) -> BTreeSet<bool> {
+    addresses.map(|address| address.is_ipv6()).collect()
 }
 
 impl RealServerSelector {
@@ -227,16 +255,13 @@ impl RealServerSelector {
         change: RealServerChange,
     ) -> Result<Outcome, Failure> {
         change_options.validate()?;
-        let addresses = match &self.which {
-            RealServerRef::Node(name) => fetch_node_addresses(&options.client()?, name).await?,
-            RealServerRef::Address(_) | RealServerRef::AddressAndPort(_) => vec![],
-        };
+        let addresses = self.which.addresses(options).await?;
         let edit = |document: &Document| self.edit_document(document, &addresses, change);
         submit_edit(options, change_options, description, |document, _| edit(document)).await
     }
 
-    /// Returns a copy of `document` with the selected real servers changed or removed. `addresses` are the addresses of
-    /// the selected node, if any.
+    /// Returns a copy of `document` with the selected real servers changed or removed. `addresses` are those that the
+    /// argument stands for.
     fn edit_document(
         &self,
         document: &Document,
@@ -294,7 +319,7 @@ impl RealServerSelector {
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_core::model::Pool;
+    use lvsmesh_core::model::{Pool, Service, Vip};
 
     use super::*;
 
@@ -345,16 +370,60 @@ mod tests {
         );
     }
 
+    /// Adds `which`, which stands for `addresses`, and returns the pool's real servers.
+    fn added(
+        document: &Document,
+        which: &str,
+        addresses: &str,
+        pool: &str,
+    ) -> Result<String, String> {
+        let addresses: Vec<IpAddr> = addresses.split(' ').map(|it| it.parse().unwrap()).collect();
+        let document = add_real_server(document, &which.parse()?, &addresses, pool, 3)
+            .map_err(|failure| failure.message)?;
+        let Some(PoolSource::Listed(listed)) = document.pool(pool).map(|it| &it.source) else {
+            return Err("not listed".to_owned());
+        };
+        let servers: Vec<_> =
+            listed.iter().map(|it| format!("{}*{}", it.socket_addr(), it.weight)).collect();
+        Ok(servers.join(" "))
+    }
+
     #[test]
     fn duplicate_or_invalid_real_server_is_not_added() {
-        let added = |which: &str, pool: &str| {
-            let document = add_real_server(&sample_document(), &which.parse().unwrap(), pool, 3);
-            document.map(|document| weights_by_pool(&document)).map_err(|failure| failure.message)
-        };
-        assert_eq!(added("192.0.2.4:80", "mail"), Ok(vec![vec![1, 1, 1], vec![1, 3]]));
-        let duplicate = added("192.0.2.3:80", "mail").unwrap_err();
+        let added = |which, address, pool| added(&sample_document(), which, address, pool);
+        assert_eq!(
+            added("192.0.2.4:80", "192.0.2.4", "mail").unwrap(),
+            "192.0.2.3:80*1 192.0.2.4:80*3"
+        );
+        let duplicate = added("192.0.2.3:80", "192.0.2.3", "mail").unwrap_err();
         assert_eq!(duplicate, "pool `mail` already lists 192.0.2.3:80");
-        assert_eq!(added("192.0.2.4:80", "mial").unwrap_err(), "pool `mial` not found");
-        assert_eq!(added("web-1", "mail").unwrap_err(), "`web-1` is not an address");
+        assert_eq!(
+            added("192.0.2.4:80", "192.0.2.4", "mial").unwrap_err(),
+            "pool `mial` not found"
+        );
+    }
+
+    #[test]
+    fn node_is_added_with_its_one_address_of_each_ip_version_of_the_pool() {
+        let added_node = |addresses| added(&sample_document(), "web-1", addresses, "mail");
+        assert_eq!(added_node("2001:db8::4 192.0.2.4").unwrap(), "192.0.2.3:80*1 192.0.2.4:80*3");
+        assert_eq!(
+            added_node("10.0.0.3 192.0.2.3").unwrap_err(),
+            "pool `mail` already lists web-1"
+        );
+        let several = "node `web-1` has several addresses: 10.0.0.4, 192.0.2.4";
+        assert_eq!(added_node("10.0.0.4 192.0.2.4").unwrap_err(), several);
+
+        let vips = ["192.0.2.100", "2001:db8::100"].map(|it| it.parse().unwrap());
+        let mut empty = Document {
+            vips: vec![Vip::new("web", "eth0", 51, vips.to_vec())],
+            pools: vec![Pool::new("web", Vec::new())],
+            services: vec![Service::new("http", "web", 80, "web")],
+            ..Document::default()
+        };
+        let both = added(&empty, "web-1", "192.0.2.4 2001:db8::4", "web");
+        assert_eq!(both.unwrap(), "192.0.2.4:80*3 [2001:db8::4]:80*3");
+        empty.services.push(Service::new("https", "web", 443, "web"));
+        assert_eq!(added(&empty, "192.0.2.4", "192.0.2.4", "web").unwrap(), "192.0.2.4:0*3");
     }
 }
