@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use lvsmesh_core::kernel_target::HANDOVER_TIME;
 use lvsmesh_core::model::{Member, Role};
 use lvsmesh_kernel::Linux;
 use lvsmesh_kernel::clock::unix_ms;
@@ -87,7 +88,7 @@ use crate::transport::dial::Connector;
 use crate::transport::peer_routes::PeerRoutes;
 
 /// Maximum wait for the previous agent's guard process to finish.
-const OLD_GUARD_TIMEOUT: Duration = Duration::from_secs(5);
+const OLD_GUARD_TIMEOUT: Duration = HANDOVER_TIME.saturating_add(Duration::from_secs(5));
 /// Timeout of each of two shutdown steps: the leader's handover, and a voter's demotion in a two-voter fleet.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Total time for which a two-voter fleet retries the handover and the demotion, because a slow disk can delay them.
@@ -442,7 +443,7 @@ impl Agent {
             join_thread("the lease thread", self.lease_thread).await.is_some();
         self.shutdown.cancel();
         let drained = async { while self.tasks.join_next().await.is_some() {} };
-        if timeout(STOP_TIMEOUT, drained).await.is_err() {
+        if timeout(HANDOVER_TIME + STOP_TIMEOUT, drained).await.is_err() {
             tracing::warn!("some tasks did not stop in time");
             // A task that blocks its worker cannot be aborted.
             let _elapsed = timeout(STOP_TIMEOUT, self.tasks.shutdown()).await;

@@ -55,7 +55,8 @@ struct GuardState {
     may_have_vip_routing: bool,
     priority_zero_adverts: BTreeMap<String, Vec<Goodbye>>,
     vips: BTreeSet<Vip>,
-    services: BTreeSet<ServiceKey>,
+    /// The line that has registered each service.
+    services: BTreeMap<ServiceKey, Line>,
     filtered_interfaces: BTreeSet<u32>,
     /// Holds the liveness lock; see [`liveness_lock::acquire_liveness_lock`].
     _liveness_lock: File,
@@ -83,7 +84,7 @@ impl Guard {
             may_have_vip_routing: false,
             priority_zero_adverts: BTreeMap::new(),
             vips: BTreeSet::new(),
-            services: BTreeSet::new(),
+            services: BTreeMap::new(),
             filtered_interfaces: BTreeSet::new(),
         };
         state.spawn_process()?;
@@ -185,15 +186,25 @@ impl Guard {
     }
 
     /// Sets the IPVS services to remove if the agent dies: those of held VIPs on a director that is also a real server.
-    pub(crate) fn set_services_to_remove(&self, services: &BTreeSet<ServiceKey>) {
+    /// Those that are also in `handed_over` are removed only after the successor has had time to take over.
+    pub(crate) fn set_services_to_remove(
+        &self,
+        services: &BTreeSet<ServiceKey>,
+        handed_over: &BTreeSet<ServiceKey>,
+    ) {
         let mut state = self.lock_state();
-        for key in state.services.difference(services).copied().collect::<Vec<_>>() {
+        let mut previous = std::mem::take(&mut state.services);
+        for &key in services {
+            let line =
+                if handed_over.contains(&key) { Line::HandOver(key) } else { Line::Serve(key) };
+            if previous.remove(&key).as_ref() != Some(&line) {
+                state.send_line(line.clone());
+            }
+            state.services.insert(key, line);
+        }
+        for key in previous.into_keys() {
             state.send_line(Line::Unserve(key));
         }
-        for key in services.difference(&state.services).copied().collect::<Vec<_>>() {
-            state.send_line(Line::Serve(key));
-        }
-        state.services.clone_from(services);
     }
 
     /// Restarts the guard if it has died, and sends it the complete state.
@@ -265,8 +276,8 @@ impl GuardState {
         if self.hang_detection_started {
             self.send_line(Line::Watch);
         }
-        for key in self.services.clone() {
-            self.send_line(Line::Serve(key));
+        for line in self.services.clone().into_values() {
+            self.send_line(line);
         }
         Ok(())
     }

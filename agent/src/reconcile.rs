@@ -33,7 +33,7 @@ use iteration::RoundRunner;
 use iteration::found_services::DELETION_POLL_INTERVAL;
 pub(crate) use iteration::interface_fault;
 use lvsmesh_core::doctor::former_member_hint;
-use lvsmesh_core::kernel_target::Interfaces;
+use lvsmesh_core::kernel_target::{Holdings, Interfaces};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::Kernel;
@@ -42,7 +42,7 @@ pub use report::NodeReport;
 pub(crate) use report::RoutedRound;
 use table_cache::ReadDepth;
 pub(crate) use teardown::{TeardownError, teardown};
-use tenures::Tenures;
+use tenures::{Handovers, Tenures};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -122,11 +122,13 @@ pub async fn run<K: Kernel>(
     let mut next_check_at = Instant::now();
     let mut previous = Applied::default();
     let mut found_groups = BTreeSet::new();
+    let mut handovers = Handovers::default();
     loop {
         let mut stopping = false;
         let mut depth = ReadDepth::SkipTable;
         let mut reorder_request = None;
         let expects_deletions = runner.expects_deletions();
+        let handover_end = handovers.next_end();
         tokio::select! {
             biased;
             () = shutdown.cancelled() => stopping = true,
@@ -147,6 +149,7 @@ pub async fn run<K: Kernel>(
                 let Some(needed_depth) = needed_depth else { continue };
                 depth = needed_depth;
             }
+            () = sleep_until(handover_end.unwrap_or(next_check_at)), if handover_end.is_some() => {}
             Some(servers) = out_of_order.recv() => reorder_request = Some(servers),
             () = runner.nft_tables_changed() => depth = ReadDepth::PartialTable,
             () = sleep_until(next_check_at) => depth = ReadDepth::PartialTable,
@@ -158,12 +161,11 @@ pub async fn run<K: Kernel>(
             }
         }
         if let Some(servers) = reorder_request {
+            runner.remember_order(&servers);
             // Never reorder a service that this node holds: its order is the reference and its real servers are in use.
             let state = Arc::clone(&applied.borrow().state);
-            if !Tenures::read(&lease)
-                .holdings()
-                .includes_service(state.document(), &servers.service)
-            {
+            let holdings = handovers.holdings(&Tenures::read(&lease));
+            if !holdings.includes_service(state.document(), &servers.service) {
                 runner.reorder_real_servers(&servers).await;
             }
             continue;
@@ -177,12 +179,17 @@ pub async fn run<K: Kernel>(
         lease.set_tenures.mark_unchanged();
         lease.outlook.mark_unchanged();
         let tenures = Tenures::read(&lease);
-        let holdings = tenures.holdings();
+        let holdings = handovers.holdings(&tenures);
         runner.set_masters(&lease.outlook.borrow().masters);
         let state = applied.borrow_and_update().clone();
         let current_links = links.borrow_and_update().clone();
         if stopping {
             if runner.must_remove_holder_services(&holdings) {
+                if let Some(end) = handovers.next_end().filter(|_| runner.hands_over_services()) {
+                    runner.run_round(&state, &holdings, &current_links, depth).await;
+                    sleep_until(end).await;
+                }
+                let holdings = Holdings { released_sets: BTreeSet::new(), ..holdings };
                 runner.run_round(&state, &holdings, &current_links, ReadDepth::PartialTable).await;
             }
             return Ok(());

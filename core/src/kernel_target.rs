@@ -19,6 +19,7 @@ mod explain;
 mod forwarding_setup;
 pub mod found_services;
 mod full_plan;
+mod hash_weights;
 mod holder_preference;
 mod holdings;
 mod incremental;
@@ -29,6 +30,7 @@ mod local_discovery;
 mod lookup_cache;
 mod real_server_setup;
 mod sorry_pools;
+mod standby_tables;
 mod suspects;
 #[cfg(test)]
 mod tests;
@@ -53,6 +55,7 @@ pub use explain::{
 };
 pub use full_plan::plan_node;
 pub use full_plan::{node_needs_table, plan_node_holding};
+pub use hash_weights::outgrown_hash_warnings;
 pub use holder_preference::election_rank;
 pub use holder_preference::{preferred_directors_in, set_directors};
 pub use holdings::{Holdings, vip_group_of};
@@ -62,6 +65,7 @@ pub use listen_addresses::{
     ListenAddress, parse_socket, required_listen_addresses, socket_accepts,
 };
 pub use local_discovery::{discovery_pause, servers_awaiting_setup};
+pub use standby_tables::{HANDOVER_TIME, HandedOverServices, lost_persistence_warning};
 pub use weight_explanation::{
     PoolExplanation, WeightExplanation, desired_service_table, explain_weights,
     service_keys_by_name, service_names_by_key,

@@ -41,16 +41,19 @@ impl Feature {
         11,
         "`no_quorum: adaptive`, which survives any one failure in a fleet of any size",
     );
+    pub const KEPT_CONNECTIONS: Self =
+        Self::new(11, "TCP connections that survive a failover by default");
     pub const VOTE_SWAP: Self = Self::new(11, "`lvsctl node down` with more than two voters");
     pub const SHARED_POOLS: Self = Self::new(11, "one pool for services on several ports");
 
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::NARROW_FORWARDING,
         Self::VIEWER_BY_DEFAULT,
         Self::CHECKED_NEW_SERVERS,
         Self::FRESH_SERVERS,
         Self::REPORTED_ADDRESSES,
         Self::ADAPTIVE_QUORUM,
+        Self::KEPT_CONNECTIONS,
         Self::VOTE_SWAP,
         Self::SHARED_POOLS,
     ];

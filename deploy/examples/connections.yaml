@@ -1,9 +1,8 @@
-# All IPVS settings. `connections: keep` lets a new holder accept established connections. Without `sync`, the default scheduler becomes `mh`
-# with `mh-port`; with `sync`, the holder synchronizes its connections to the other directors.
+# All IPVS settings. With `sync`, the holder sends its connections to the other directors, so that they survive a failover
+# with any scheduler.
 fleet:
   name: reference
   ipvs:
-    connections: keep
     sync: { interface: eth0 }
     timeouts: { tcp: 15m, tcp_fin: 2m, udp: 5m }
     sysctls:

@@ -17,4 +17,4 @@ pools:
       - { address: 192.168.3.4, port: 80, weight: 1 }
     check: { kind: tcp }
 services:
-  - { name: web, vip: web, port: 80, protocol: tcp, scheduler: wlc, forwarding: dr, pool: web }
+  - { name: web, vip: web, port: 80, protocol: tcp, forwarding: dr, pool: web }

@@ -80,7 +80,8 @@ fn fail_back(fleet: &mut Fleet) {
 #[test]
 fn connections_survive_failover_with_hashing_and_break_with_round_robin() {
     let mut fleet = start_echo_fleet();
-    let output = apply_and_wait(&fleet, &reference_document_with("", "scheduler: rr, "));
+    let dropping = reference_document_with(", ipvs: { connections: drop }", "scheduler: rr, ");
+    let output = apply_and_wait(&fleet, &dropping);
     assert!(output.contains("warning: fleet.ipvs.connections"), "{output}");
     let (mut connections, servers) = open_six_connections(&fleet);
     let survivors = fail_over_and_count_survivors(&mut fleet, &mut connections, &servers);
@@ -91,7 +92,7 @@ fn connections_survive_failover_with_hashing_and_break_with_round_robin() {
         &fleet,
         &reference_document_with(", ipvs: { connections: keep }", "scheduler: rr, "),
     );
-    assert!(output.contains("warning: services[0].scheduler: rr"), "{output}");
+    assert!(output.contains("they need `fleet.ipvs.sync`"), "{output}");
     let output =
         apply_and_wait(&fleet, &reference_document_with(", ipvs: { connections: keep }", ""));
     assert!(!output.contains("warning"), "{output}");
@@ -133,7 +134,7 @@ fn connections_survive_failover_with_sync_and_sync_role_follows_holder() {
             .split_whitespace()
             .map(Into::into)
             .collect();
-        assert_eq!(threshold, ["2", "50"], "sync_threshold of {node}");
+        assert_eq!(threshold, ["2", "0"], "sync_threshold of {node}");
         assert_eq!(read_ipvs_sysctl(&fleet, node, "drop_entry"), "1");
     }
 

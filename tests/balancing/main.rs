@@ -40,5 +40,6 @@ mod ipvs_table;
 mod ipvs_trial;
 mod ipvs_views;
 mod ipvs_walkthrough;
+mod ipvs_year;
 #[path = "../tidy/manual/markdown.rs"]
 mod markdown;

@@ -1,5 +1,6 @@
 //! `deploy/quickstart`: demonstrates the reference deployment with real requests.
 
+mod download;
 mod failover;
 mod print;
 mod routed;
@@ -9,7 +10,8 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
+use download::Download;
+use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::pages::{HttpClient, Request};
 use lvsmesh_tests::probe::Prober;
 use lvsmesh_tests::reference::{FailoverWindow, ReferenceDeployment, failures_outside_windows};
@@ -51,8 +53,12 @@ fn run_demo(offer_shell: bool) {
     show_ipvs_table(&deployment);
 
     let (client, prober) = (deployment.start_client(), deployment.start_prober());
-    let windows =
-        vec![show_holder_crash(&mut deployment, &prober), show_failback(&mut deployment, &prober)];
+    let download = Download::start(deployment.fleet.client());
+    let windows = [show_holder_crash, show_failback].map(|show| {
+        let window = show(&mut deployment, &prober);
+        download.show_progress();
+        window
+    });
     assert_no_loss_outside_failovers(&client, &windows);
     drop((client, prober));
 
@@ -75,7 +81,10 @@ fn start_deployment() -> ReferenceDeployment {
     ] {
         print_line(&format!("  {name:<7} {address:<15} {role}"));
     }
-    deployment.apply_document("0s");
+    let mut document = Document::reference("0s");
+    document.pools_and_services = document.pools_and_services.replace("scheduler: wlc, ", "");
+    deployment.fleet.apply(&document);
+    deployment.wait_until_ready();
     deployment.fleet.ctl.fail_over(&["--to", LVS_1.0]);
     deployment.fleet.wait_until_held_by(LVS_1.0);
     // A director lists a real server only after its reconciler has added it.
@@ -91,15 +100,7 @@ fn show_load_balancing(deployment: &ReferenceDeployment) {
     print_command(&format!(
         "curl http://{VIP}/    # eight times; each response names its real server"
     ));
-    let responders = deployment.fetch_many(8);
-    print_line(&responders.join("  "));
-    for pair in responders.windows(2) {
-        assert_ne!(
-            pair.first(),
-            pair.last(),
-            "with persistence 0 the pages alternate: {responders:?}"
-        );
-    }
+    print_line(&deployment.fetch_many(8).join("  "));
 }
 
 fn show_ipvs_table(deployment: &ReferenceDeployment) {
@@ -172,7 +173,6 @@ fn show_failback(deployment: &mut ReferenceDeployment, prober: &Prober) -> Failo
     window
 }
 
-/// Sends its own requests, because two clients that alternate under round robin may each reach only one real server.
 fn assert_both_real_servers_serve(deployment: &ReferenceDeployment) {
     for name in [LVS_2.0, RS_1.0] {
         eventually(&format!("{name} serves after the failover"), Duration::from_secs(5), || {

@@ -4,6 +4,7 @@
 //!   Lab       namespaces, a switch, links that can be cut            netns, link, lab
 //!   Fleet     agents, certificates and lvsctl on a lab's nodes       pki, agent, ctl, fleet
 //!   Cluster   a fleet or keepalived pair, and failure scenarios      cluster, disk, accidents
+//!   year      work on a load balancer under open connections         year
 //!   Routed    directors behind a BGP router                          routed
 //!   Site      booted machines with the package                       machine, site, readme, managers
 //!   peers     keepalived, FRR, tshark, DNS, OTLP, a browser          process, peers, browser
@@ -57,6 +58,7 @@ pub mod split_brain;
 pub mod suspects;
 pub mod timing;
 pub mod watcher;
+pub mod year;
 
 pub use fleet::Fleet;
 pub use lab::Lab;

@@ -12,6 +12,9 @@ use socket2::SockRef;
 use crate::lab::Node;
 use crate::netns::Namespace;
 
+/// A page that starts with the node's name, and never ends.
+pub const DOWNLOAD_PATH: &str = "/download";
+
 /// A web server that responds with its node's name. After it is dropped, the port refuses connections.
 #[derive(Debug)]
 pub struct WebServer {
@@ -81,6 +84,13 @@ fn respond(mut connection: TcpStream, body: &str, paths: &[&str]) -> io::Result<
     }
     let request = String::from_utf8_lossy(&request);
     let path = request.split(' ').nth(1).unwrap_or_default();
+    if path == DOWNLOAD_PATH {
+        write!(connection, "HTTP/1.0 200 OK\r\n\r\n{body}\n")?;
+        loop {
+            connection.write_all(&[b'.'; 4096])?;
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
     let status = if paths.is_empty() || paths.contains(&path) { "200 OK" } else { "404 Not Found" };
     let length = body.len() + 1;
     write!(

@@ -1,8 +1,8 @@
 //! Keeps the real servers of services with hash schedulers in the holder's order, so that a failover maps each
 //! connection to the same real server.
 //!
-//! Covers the failover sets for which this node is a standby, and so receives no client traffic. Compares this kernel's
-//! order with each holder's, and sends the reconciler the real servers to reinsert.
+//! Tells the reconciler each holder's order, in which it builds a service that this kernel lacks. For a service that a
+//! standby has already, it also names the real servers to reinsert.
 //! [`lvsmesh_core::kernel_diff::hash_schedulers`] explains why the order matters, and computes what to reinsert.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,9 +11,11 @@ use std::time::Duration;
 
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::kernel_diff::ServiceKey;
-use lvsmesh_core::kernel_diff::hash_schedulers::{order_digest, servers_to_reinsert};
-use lvsmesh_core::kernel_target::vip_group_of;
-use lvsmesh_core::model::{Member, SetName};
+use lvsmesh_core::kernel_diff::hash_schedulers::{
+    RealServerOrders, depends_on_order, order_digest, servers_to_reinsert,
+};
+use lvsmesh_core::kernel_target::service_keys;
+use lvsmesh_core::model::{Document, Member, SetName, Vip};
 use lvsmesh_core::routed_vips::OrderRank;
 use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::Ipvs;
@@ -30,12 +32,13 @@ use crate::reconcile::tenures::Tenures;
 use crate::reconcile::{NodeReport, ReorderRequest, RoutedRound};
 use crate::transport::channels::one_line;
 
-/// Interval between comparisons of the real server order with the holder's. The order changes when real servers are
-/// added or removed, and reading it costs the holder one request per hashed service.
+/// Interval between comparisons while the state does not change. Reading the order costs the holder one request for
+/// each hashed service.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The real servers of each service, in the kernel's order.
-type RealServerOrders = BTreeMap<ServiceKey, Vec<SocketAddr>>;
+/// Delay of a comparison after a change of the state, in which the directors update their tables. A holder may take
+/// longer, so further comparisons follow at growing intervals.
+const SETTLING_TIME: Duration = Duration::from_millis(250);
 
 /// Dependencies of the task that synchronizes the order of real servers.
 #[derive(Clone, Debug)]
@@ -49,10 +52,10 @@ pub(crate) struct HashOrder {
 /// The result of comparing this kernel's order of real servers with another director's.
 #[derive(Debug)]
 pub(crate) struct Comparison {
-    /// How authoritative the other director's order is. The holder's counts as that of a ready director.
+    /// How authoritative the other director's order is.
     pub(crate) rank: OrderRank,
     /// By service: the real servers to reinsert to get the other director's order.
-    pub(crate) reinsertions: Vec<(ServiceKey, Vec<SocketAddr>)>,
+    pub(crate) reinsertions: RealServerOrders,
 }
 
 impl Comparison {
@@ -60,131 +63,178 @@ impl Comparison {
     pub(crate) async fn adopt_order(self, reconciler: &mpsc::Sender<ReorderRequest>) {
         for (service, real_servers) in self.reinsertions {
             // The reconciler ends only with the agent.
-            drop(reconciler.send(ReorderRequest { service, real_servers }).await);
+            drop(
+                reconciler.send(ReorderRequest { service, order: Vec::new(), real_servers }).await,
+            );
         }
     }
 }
 
-/// Periodically makes the reconciler reinsert real servers that are out of order, until `shutdown` is cancelled.
+/// Follows the holders' order of real servers until `shutdown` is cancelled.
 pub(crate) async fn run(
     task: HashOrder,
     reconciler: mpsc::Sender<ReorderRequest>,
     shutdown: CancellationToken,
 ) {
     let follow = async {
+        let (mut applied, mut known) = (task.fleet.raft.state.clone(), RealServerOrders::new());
+        let mut delay = SETTLING_TIME;
         loop {
-            sleep(COMPARE_INTERVAL).await;
-            if let Err(fault) = sync_with_holders(&task, &reconciler).await {
+            applied.mark_unchanged();
+            let outcome = follow_holders(&task, &mut known, &reconciler).await;
+            if let (Err(fault), COMPARE_INTERVAL) = (outcome, delay) {
                 tracing::warn!(%fault, "cannot compare the order of real servers with the holder's; a failover may remap some connections");
+            }
+            delay = COMPARE_INTERVAL.min(delay * 3);
+            if timeout(delay, applied.changed()).await.is_ok() {
+                delay = SETTLING_TIME;
+                sleep(delay).await;
             }
         }
     };
     shutdown.run_until_cancelled(follow).await;
 }
 
-/// Compares this kernel's order once with the holder's of each set that this node does not hold, and adopts it. Returns
+/// Returns the IPVS services with a hash scheduler of each failover set that `director` may hold.
+fn hashed_services_by_set<'a>(
+    document: &'a Document,
+    director: &Member,
+) -> BTreeMap<&'a SetName, Vec<ServiceKey>> {
+    let groups: BTreeMap<&String, &Vip> = document.held().map(|vip| (&vip.name, vip)).collect();
+    let mut by_set: BTreeMap<&SetName, Vec<ServiceKey>> = BTreeMap::new();
+    for service in document.services.iter().filter(|it| depends_on_order(it.scheduler)) {
+        if let Some(vip) = groups.get(&service.vip) {
+            by_set.entry(&vip.failover_set).or_default().extend(service_keys(service, vip));
+        }
+    }
+    by_set.retain(|set, _| director.is_director() && document.may_hold(set, director));
+    by_set
+}
+
+/// Updates `known` to the order of each set's holder, and tells the reconciler what is new or out of order. Returns
 /// the first failure, after trying all sets.
-async fn sync_with_holders(
+async fn follow_holders(
     task: &HashOrder,
+    known: &mut RealServerOrders,
     reconciler: &mpsc::Sender<ReorderRequest>,
 ) -> Result<(), String> {
     let (state, tenures) = (task.fleet.applied_state(), Tenures::read(&task.fleet.lease));
-    let sets: BTreeSet<&SetName> = hashed_services(task)
-        .iter()
-        .filter_map(|key| vip_group_of(state.document(), key))
-        .filter(|vip| !vip.is_routed() && tenures.of(&vip.failover_set) == Tenure::None)
-        .map(|vip| &vip.failover_set)
-        .collect();
-    if sets.is_empty() {
-        return Ok(());
-    }
-    let responses = task.fleet.query_directors().await;
-    let mut result = Ok(());
-    for set in sets {
+    let Some(own) = state.member(task.fleet.identity.id) else { return Ok(()) };
+    let sets = hashed_services_by_set(state.document(), own);
+    let last_order = |key: &ServiceKey| (*key, known.get(key).cloned().unwrap_or_default());
+    let mut orders: RealServerOrders = sets.values().flatten().map(last_order).collect();
+    let in_kernel =
+        read_kernel_orders(task, |key| orders.contains_key(key)).await.map_err(|it| chain(&it))?;
+    let is_standby = |set| tenures.of(set) == Tenure::None;
+    let responses = match sets.keys().copied().any(is_standby) {
+        true => task.fleet.query_directors().await,
+        false => BTreeMap::new(),
+    };
+    let (mut result, mut reinsertions) = (Ok(()), RealServerOrders::new());
+    for (set, keys) in &sets {
+        if !is_standby(set) {
+            orders.extend(keys.iter().filter_map(|key| Some((*key, in_kernel.get(key)?.clone()))));
+            continue;
+        }
         let holder = reported_set_holder(&responses, set).and_then(|(id, _)| state.member(id));
-        let Some(holder) = holder.filter(|it| it.id != task.fleet.identity.id) else { continue };
-        match compare_order(task, holder, OrderScope::Set(set)).await {
-            Ok(Some(comparison)) if comparison.rank == OrderRank::Ready => {
-                comparison.adopt_order(reconciler).await;
+        let asked: RealServerOrders = keys.iter().map(last_order).collect();
+        let answer = match holder.filter(|it| it.id != own.id) {
+            Some(holder) => ask_for_order(task, holder, set, "", &asked).await,
+            None => Ok(None),
+        };
+        match answer {
+            Ok(Some(response)) if response.holding => {
+                let mut holder_orders = asked.clone();
+                holder_orders.extend(decode_orders(&asked, &response.services));
+                reinsertions.extend(plan_reinsertions(&in_kernel, &holder_orders));
+                orders.extend(holder_orders);
             }
             Ok(Some(_) | None) => {}
             Err(fault) => result = result.and(Err(fault)),
         }
     }
+    let previous = std::mem::replace(known, orders);
+    for service in known.keys().chain(previous.keys().filter(|key| !known.contains_key(key))) {
+        let real_servers = reinsertions.remove(service).unwrap_or_default();
+        if known.get(service) != previous.get(service) || !real_servers.is_empty() {
+            let order = known.get(service).cloned().unwrap_or_default();
+            // The reconciler ends only with the agent.
+            drop(reconciler.send(ReorderRequest { service: *service, order, real_servers }).await);
+        }
+    }
     result
 }
 
-/// The services whose order is compared.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum OrderScope<'a> {
-    Set(&'a SetName),
-    /// The routed VIP group with this name.
-    Routed(&'a str),
-}
-
-/// Compares this kernel's order with `other`'s. Returns `None` if `other` times out or is too old.
-pub(crate) async fn compare_order(
+/// Compares this kernel's order for a routed VIP group with `other`'s. Returns `None` if `other` times out.
+pub(crate) async fn compare_routed_order(
     task: &HashOrder,
     other: &Member,
-    scope: OrderScope<'_>,
+    group: &str,
 ) -> Result<Option<Comparison>, String> {
-    let (round, state) = (task.routed_rounds.borrow().clone(), task.fleet.applied_state());
-    let is_in_scope = |key: &ServiceKey| match scope {
-        OrderScope::Set(set) => vip_group_of(state.document(), key)
-            .is_some_and(|vip| !vip.is_routed() && vip.failover_set == *set),
-        OrderScope::Routed(group) => {
-            let table = round.as_ref().and_then(|round| round.tables.get(group));
-            table.is_some_and(|table| table.services.contains(key))
-        }
-    };
-    let own_orders = read_kernel_orders(task, is_in_scope).await.map_err(|error| chain(&error))?;
+    let round = task.routed_rounds.borrow().clone();
+    let table = round.as_ref().and_then(|round| round.tables.get(group));
+    let is_in_group = |key: &ServiceKey| table.is_some_and(|table| table.services.contains(key));
+    let own_orders = read_kernel_orders(task, is_in_group).await.map_err(|error| chain(&error))?;
     if own_orders.is_empty() {
-        return Ok(Some(Comparison { rank: OrderRank::Ready, reinsertions: Vec::new() }));
+        return Ok(Some(Comparison {
+            rank: OrderRank::Ready,
+            reinsertions: RealServerOrders::new(),
+        }));
     }
-    let services = own_orders.iter().map(|(key, order)| encode_order_digest(key, order)).collect();
-    let (failover_set, routed_group) = match scope {
-        OrderScope::Set(set) => (set.as_str().to_owned(), String::new()),
-        OrderScope::Routed(group) => (String::new(), group.to_owned()),
-    };
-    let request = OrderRequest { services, routed_group, failover_set };
-    let mut peer = task.fleet.channels.peer_client(other);
-    let response = match timeout(task.fleet.timeouts.answer, peer.order(request)).await {
-        Ok(Ok(response)) => response.into_inner(),
-        Ok(Err(status)) => return Err(format!("{}: {}", other.name, one_line(&status))),
-        // The peer may be about to be replaced. The comparison is retried soon.
-        Err(_) => return Ok(None),
-    };
-    let is_ready = match scope {
-        OrderScope::Set(_) => response.holding,
-        OrderScope::Routed(_) => response.ready,
-    };
-    let rank = if is_ready {
-        OrderRank::Ready
-    } else if response.was_ready {
-        OrderRank::WasReady
-    } else {
-        OrderRank::NeverReady
-    };
-    Ok(Some(Comparison { rank, reinsertions: plan_reinsertions(&own_orders, &response.services) }))
+    let response = ask_for_order(task, other, &SetName::DEFAULT, group, &own_orders).await?;
+    Ok(response.map(|response| {
+        let rank = if response.ready {
+            OrderRank::Ready
+        } else if response.was_ready {
+            OrderRank::WasReady
+        } else {
+            OrderRank::NeverReady
+        };
+        let wanted = decode_orders(&own_orders, &response.services);
+        Comparison { rank, reinsertions: plan_reinsertions(&own_orders, &wanted) }
+    }))
 }
 
-/// Returns, by service, the real servers to reinsert to get the holder's order.
-fn plan_reinsertions(
-    own_orders: &RealServerOrders,
-    holder_services: &[OrderedService],
-) -> Vec<(ServiceKey, Vec<SocketAddr>)> {
-    let holder_services: BTreeMap<&str, &OrderedService> =
-        holder_services.iter().map(|service| (service.service.as_str(), service)).collect();
-    own_orders
-        .iter()
-        .filter_map(|(key, order)| {
-            let wanted = &holder_services.get(key.to_string().as_str())?.real_servers;
-            let wanted: Vec<SocketAddr> =
-                wanted.iter().filter_map(|address| address.parse().ok()).collect();
-            let reinsert = servers_to_reinsert(order, &wanted);
-            (!reinsert.is_empty()).then_some((*key, reinsert))
-        })
-        .collect()
+/// Asks `other` for the services in `orders` whose order is different there. Returns `None` if it times out.
+async fn ask_for_order(
+    task: &HashOrder,
+    other: &Member,
+    set: &SetName,
+    routed_group: &str,
+    orders: &RealServerOrders,
+) -> Result<Option<OrderResponse>, String> {
+    let request = OrderRequest {
+        services: orders.iter().map(|(key, order)| encode_order_digest(key, order)).collect(),
+        routed_group: routed_group.to_owned(),
+        failover_set: set.as_str().to_owned(),
+    };
+    let mut peer = task.fleet.channels.peer_client(other);
+    match timeout(task.fleet.timeouts.answer, peer.order(request)).await {
+        Ok(Ok(response)) => Ok(Some(response.into_inner())),
+        Ok(Err(status)) => Err(format!("{}: {}", other.name, one_line(&status))),
+        // The peer may be about to be replaced. The comparison is retried soon.
+        Err(_) => Ok(None),
+    }
+}
+
+/// Returns the orders in a response, for the services that were `asked` for.
+fn decode_orders(asked: &RealServerOrders, services: &[OrderedService]) -> RealServerOrders {
+    let keys: BTreeMap<String, ServiceKey> =
+        asked.keys().map(|key| (key.to_string(), *key)).collect();
+    let decode = |it: &OrderedService| {
+        let order = it.real_servers.iter().filter_map(|address| address.parse().ok());
+        Some((*keys.get(&it.service)?, order.collect()))
+    };
+    services.iter().filter_map(decode).collect()
+}
+
+/// Returns, by service, the real servers to reinsert to get the `wanted` order.
+fn plan_reinsertions(own_orders: &RealServerOrders, wanted: &RealServerOrders) -> RealServerOrders {
+    let reinsertions = |(key, wanted): (&ServiceKey, &Vec<SocketAddr>)| {
+        Some((*key, servers_to_reinsert(own_orders.get(key)?, wanted)))
+            .filter(|it| !it.1.is_empty())
+    };
+    wanted.iter().filter_map(reinsertions).collect()
 }
 
 /// Handles another director's `Order` request, as the holder or for a routed VIP group.
@@ -296,9 +346,10 @@ mod tests {
             &OrderRequest { services, ..OrderRequest::default() },
         );
         assert_eq!(returned, [encode_order(&service_key(80), &real_server_order([1, 2, 3]))]);
+        let returned = decode_orders(&standby, &returned);
         assert_eq!(
             plan_reinsertions(&standby, &returned),
-            [(service_key(80), real_server_order([2, 1]))]
+            [(service_key(80), real_server_order([2, 1]))].into()
         );
         assert!(plan_reinsertions(&holder, &returned).is_empty());
     }

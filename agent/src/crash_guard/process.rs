@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::kernel_diff::{Action, ServiceKey, TableAction};
+use lvsmesh_core::kernel_target::HANDOVER_TIME;
 use lvsmesh_core::lease::Message;
 use lvsmesh_core::lease::wire::{MAX_LEN, RelinquishSender};
 use lvsmesh_core::time::{Mono, nanos};
@@ -31,7 +32,7 @@ use super::liveness_lock::{LOCK, acquire_guard_lock, wait_for_liveness_lock};
 use super::protocol::{Credentials, Goodbye};
 use super::shared_memory::{CHECKS_UNTIL_HUNG, HangDetector, SharedMemory};
 use super::{Line, Vip};
-use crate::node::expiry_pause::ExpiryPause;
+use crate::node::sysctl_pause::SysctlPause;
 use crate::transport::lease_hmac::Authenticator;
 
 /// How long a new guard waits for its predecessor to finish cleaning up.
@@ -99,7 +100,7 @@ pub fn main(run_dir: &Path) -> Result<(), GuardFault> {
     let AgentWatcher { registered, agent_process, .. } = watcher;
     tracing::warn!(
         vips = registered.vips.len(),
-        services = registered.services_to_remove.len(),
+        services = registered.services_to_remove.len() + registered.handed_over_services.len(),
         "the agent died; removing its VIPs"
     );
     let mut not_removed = remove_vips(&registered, &mut routes);
@@ -111,6 +112,10 @@ pub fn main(run_dir: &Path) -> Result<(), GuardFault> {
     not_removed += remove_services(&registered.services_to_remove);
     if registered.may_have_vip_routing {
         not_removed += remove_vip_routing();
+    }
+    if !registered.handed_over_services.is_empty() {
+        std::thread::sleep(HANDOVER_TIME);
+        not_removed += remove_services(&registered.handed_over_services);
     }
     if not_removed == 0 {
         remove_egress_filters(&registered, &mut routes);
@@ -139,6 +144,7 @@ struct RegisteredState {
     /// Keyed by VIP group name and unicast destination (`None` for multicast).
     priority_zero_adverts: BTreeMap<(String, Option<IpAddr>), Goodbye>,
     services_to_remove: BTreeSet<ServiceKey>,
+    handed_over_services: BTreeSet<ServiceKey>,
     filtered_interfaces: BTreeSet<u32>,
     may_have_vip_routing: bool,
 }
@@ -337,10 +343,16 @@ impl AgentWatcher {
                 registered.priority_zero_adverts.retain(|(name, _), _| *name != group);
             }
             Line::Serve(key) => {
+                registered.handed_over_services.remove(&key);
                 registered.services_to_remove.insert(key);
+            }
+            Line::HandOver(key) => {
+                registered.services_to_remove.remove(&key);
+                registered.handed_over_services.insert(key);
             }
             Line::Unserve(key) => {
                 registered.services_to_remove.remove(&key);
+                registered.handed_over_services.remove(&key);
             }
             Line::Routing => registered.may_have_vip_routing = true,
             // `Watch` only needs to wake the loop, and the caller handles `Done`.
@@ -543,7 +555,7 @@ fn try_remove_services(services: &BTreeSet<ServiceKey>) -> Result<usize, KernelE
         let mut kernel = Linux::open()?;
         let removals: Vec<Action> =
             services.iter().map(|key| TableAction::RemoveService(*key).into()).collect();
-        let pause = ExpiryPause::begin(&mut kernel).await.unwrap_or_default();
+        let pause = SysctlPause::of_expiry(&mut kernel).await.unwrap_or_default();
         let outcomes = kernel.perform_all(&removals.iter().collect::<Vec<_>>()).await;
         pause.end(&mut kernel).await;
         let mut not_removed = 0;

@@ -73,6 +73,8 @@ pub(crate) enum Line {
     Quiet(String),
     /// Registers an IPVS service of a held VIP, which the guard must remove if the agent dies.
     Serve(ServiceKey),
+    /// Like `Serve`, for a service that first forwards the packets that arrive until the successor has taken over.
+    HandOver(ServiceKey),
     /// Unregisters an IPVS service, because it was removed or may remain after the agent dies.
     Unserve(ServiceKey),
     /// Registers that VIP groups may have routes, rules or devices, which the guard must remove if the agent dies.
@@ -108,6 +110,10 @@ impl fmt::Display for Line {
             Self::Drop(Vip { ifindex, address }) => write!(f, "drop {ifindex} {address}"),
             Self::Serve(key) => {
                 f.write_str("serve ")?;
+                write_service_key(f, key)
+            }
+            Self::HandOver(key) => {
+                f.write_str("handover ")?;
                 write_service_key(f, key)
             }
             Self::Unserve(key) => {
@@ -155,6 +161,7 @@ impl FromStr for Line {
             Some("hold") => Self::Hold(parse_vip(&mut fields)?),
             Some("drop") => Self::Drop(parse_vip(&mut fields)?),
             Some("serve") => Self::Serve(parse_service_key(&mut fields)?),
+            Some("handover") => Self::HandOver(parse_service_key(&mut fields)?),
             Some("unserve") => Self::Unserve(parse_service_key(&mut fields)?),
             Some("routing") => Self::Routing,
             Some("done") => Self::Done,
@@ -284,6 +291,7 @@ mod tests {
             ("serve 6 192.168.3.100 80", Line::Serve(address(Protocol::Tcp, "192.168.3.100", 80))),
             ("unserve 17 2001:db8::1 0", Line::Unserve(address(Protocol::Udp, "2001:db8::1", 0))),
             ("serve 132 192.0.2.1 7", Line::Serve(address(Protocol::Sctp, "192.0.2.1", 7))),
+            ("handover mark 6 7", Line::HandOver(ServiceKey::Mark { ipv6: true, mark: 7 })),
             ("serve mark 4 7", Line::Serve(ServiceKey::Mark { ipv6: false, mark: 7 })),
             ("unserve mark 6 7", Line::Unserve(ServiceKey::Mark { ipv6: true, mark: 7 })),
             ("done", Line::Done),

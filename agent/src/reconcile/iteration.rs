@@ -5,9 +5,10 @@
 //! whole table.
 
 pub(super) mod found_services;
+mod hashing;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -16,15 +17,17 @@ use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::kernel_diff::CONNTRACK_TABLE;
 use lvsmesh_core::kernel_diff::ConntrackAction;
 use lvsmesh_core::kernel_diff::firewall_marks::TABLE as MARK_TABLE;
-use lvsmesh_core::kernel_diff::hash_schedulers::RestingWeights;
+use lvsmesh_core::kernel_diff::hash_schedulers::{
+    RealServerOrders, RestingWeights, sort_additions,
+};
 use lvsmesh_core::kernel_diff::ip_forwarding::follows_routes;
 use lvsmesh_core::kernel_diff::{
-    Action, Destination, Extent, NodePlan, Observed, Op, Owned, Plan, ServiceKey, TableAction,
-    arp_fault, diff_within, real_server_fault,
+    Action, Extent, NodePlan, Observed, Op, Owned, Plan, ServiceKey, arp_fault, diff_within,
+    real_server_fault,
 };
 use lvsmesh_core::kernel_target::{Change, IncrementalPlanner, Interfaces};
 use lvsmesh_core::kernel_target::{
-    Holdings, node_needs_table, paused_sync_warning, undeclared_address_faults,
+    HandedOverServices, Holdings, node_needs_table, paused_sync_warning, undeclared_address_faults,
 };
 use lvsmesh_core::model::{Member, NodeId, Vip, text};
 use lvsmesh_core::routed_vips::{self, GroupTable};
@@ -32,13 +35,14 @@ use lvsmesh_core::state::State;
 use lvsmesh_kernel::{Kernel, Scope, ipvs_missing};
 
 use self::found_services::FoundServices;
+pub(crate) use self::hashing::ReorderRequest;
 use super::execute::{DEFAULT_REMEDY, Failure, describe_error, execute_ops};
 use super::interface_monitor::Links;
 use super::report::{KERNEL_NOT_READ_YET, NodeReport, truncate_lines};
 use super::table_cache::{ReadDepth, TableCache};
 use crate::crash_guard::Guard;
-use crate::node::expiry_pause::ExpiryPause;
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
+use crate::node::sysctl_pause::SysctlPause;
 use crate::raft::Applied;
 
 /// Maximum length of [`NodeReport::obstacles`]. Further kernel errors usually have the same cause.
@@ -59,19 +63,17 @@ pub(super) struct RoundRunner<K> {
     has_holder_only_services: bool,
     planner: IncrementalPlanner,
     resting_weights: RestingWeights,
+    /// The order in which to add the real servers of each service with a hash scheduler.
+    orders: RealServerOrders,
+    /// What the node keeps for a while after a tenure. Empty unless it has both roles.
+    handed_over: HandedOverServices,
+    /// Whether the last round found that `backup_only` makes the kernel ignore its IPVS table.
+    ignores_table: bool,
     /// Plan changes since the last round that could read the kernel.
     pending_plan_change: Change,
     last_round: Option<LastRound>,
     report: NodeReport,
     routed_tables: BTreeMap<String, GroupTable>,
-}
-
-/// A request to remove and re-add real servers so that their order matches that on another director.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReorderRequest {
-    pub service: ServiceKey,
-    /// The real servers to re-add, in order.
-    pub real_servers: Vec<SocketAddr>,
 }
 
 /// The outcome of the last round that could read the kernel.
@@ -115,6 +117,9 @@ impl<K: Kernel> RoundRunner<K> {
             has_holder_only_services: false,
             planner: IncrementalPlanner::new(node_id),
             resting_weights: RestingWeights::default(),
+            orders: RealServerOrders::new(),
+            handed_over: HandedOverServices::default(),
+            ignores_table: false,
             pending_plan_change: Change::none(),
             last_round: None,
             report,
@@ -177,90 +182,32 @@ impl<K: Kernel> RoundRunner<K> {
     pub(super) fn is_table_ready(&mut self, applied: &Applied, holdings: &Holdings) -> bool {
         self.update_plan(applied, holdings);
         self.pending_plan_change.services.is_empty()
+            && !self.ignores_table
             && self
                 .last_round
                 .as_ref()
                 .is_some_and(|last| !last.remaining_actions.iter().any(Action::is_about_table))
     }
 
-    /// Removes and immediately re-adds real servers of an owned service, which changes only their order. If that fails,
-    /// the next round reads the whole table and adds what is missing.
-    pub(super) async fn reorder_real_servers(
-        &mut self,
-        ReorderRequest { service, real_servers }: &ReorderRequest,
-    ) {
-        let cached = self.table_cache.service(service);
-        let Some(cached) = cached.filter(|_| self.owned.services.contains(service)) else { return };
-        let plan = self.planner.plan();
-        let mut actions: Vec<Action> = Vec::new();
-        for (&address, &settings) in
-            real_servers.iter().filter_map(|address| cached.destinations.get_key_value(address))
-        {
-            let resting = plan
-                .table
-                .get(service)
-                .and_then(|it| it.resting.get(&address).copied())
-                .filter(|_| settings.weight == 0);
-            let initial = Destination { weight: resting.unwrap_or(settings.weight), ..settings };
-            actions.push(TableAction::RemoveDestination(*service, address).into());
-            actions.push(TableAction::AddDestination(*service, address, initial).into());
-            actions.extend(
-                resting.map(|_| TableAction::SetDestination(*service, address, settings).into()),
-            );
-        }
-        let Ok(pause) = ExpiryPause::begin(&mut self.kernel).await else { return };
-        tracing::info!(%service, real_servers = real_servers.len(), "reordering real servers so that the hash scheduler agrees with the other directors");
-        let outcomes = self.kernel.perform_all(&actions.iter().collect::<Vec<_>>()).await;
-        pause.end(&mut self.kernel).await;
-        self.report.operations += outcomes.iter().flatten().count() as u64;
-        if outcomes.iter().any(Result::is_err) {
-            self.resting_weights.forget();
-            self.table_cache.invalidate();
-        }
-    }
-
-    fn resting_weight_actions(
-        &mut self,
-        extent: &Extent,
-        observed: &Observed,
-        plan: &NodePlan,
-    ) -> Vec<Action> {
-        let Some(table) = &observed.table else { return Vec::new() };
-        let keys: Vec<&ServiceKey> = match extent {
-            Extent::All => plan.table.keys().collect(),
-            Extent::Only(keys) => keys.iter().collect(),
-        };
-        let due = keys.into_iter().flat_map(|key| {
-            self.resting_weights.take_due_actions(*key, table.get(key), plan.table.get(key))
-        });
-        due.map(Into::into).collect()
-    }
-
-    /// Writes the weights that `mh` hashes with for drained real servers. Sends the actions together, because a server
-    /// gets clients until its weight is 0 again.
-    async fn write_resting_weights(&mut self, actions: &[Action]) {
-        if !actions.is_empty()
-            && self
-                .kernel
-                .perform_all(&actions.iter().collect::<Vec<_>>())
-                .await
-                .iter()
-                .any(Result::is_err)
-        {
-            self.resting_weights.forget();
-            self.table_cache.invalidate();
-        }
-    }
-
     /// Updates the plan and adds the difference to `pending_plan_change`.
     fn update_plan(&mut self, applied: &Applied, holdings: &Holdings) {
-        let change = self.planner.update_holding(&applied.state, holdings);
+        let holdings = Holdings {
+            is_table_active: !self.ignores_table,
+            has_foreign_services: !self.report.foreign.is_empty(),
+            ..holdings.clone()
+        };
+        let change = self.planner.update_holding(&applied.state, &holdings);
         self.pending_plan_change.merge(change);
     }
 
     /// Whether the node no longer holds any set, but its kernel may still have services that only a holder may have.
     pub(super) fn must_remove_holder_services(&self, holdings: &Holdings) -> bool {
         holdings.sets.is_empty() && self.has_holder_only_services
+    }
+
+    /// Whether the node goes on forwarding for a while after a tenure, but only for as long as its agent runs.
+    pub(super) fn hands_over_services(&self) -> bool {
+        self.handed_over != HandedOverServices::default()
     }
 
     /// Reconciles the kernel once and updates [`Self::report`]. Returns whether the kernel could be read.
@@ -294,11 +241,17 @@ impl<K: Kernel> RoundRunner<K> {
         };
         self.update_plan(applied, holdings);
         let plan = self.planner.plan();
-        let is_dual_role_holder = acts_in_both_roles(member, &plan) && !holdings.sets.is_empty();
+        let is_dual_role_holder = acts_in_both_roles(member, &plan)
+            && !(holdings.sets.is_empty() && holdings.released_sets.is_empty());
+        self.handed_over = match is_dual_role_holder {
+            true => HandedOverServices::new(state, &plan.real_server),
+            false => HandedOverServices::default(),
+        };
         self.has_holder_only_services |= is_dual_role_holder;
         match self.run_pass_with_retry(state, member, holdings, depth).await {
             Ok(outcome) => {
                 self.has_holder_only_services = is_dual_role_holder;
+                self.ignores_table = outcome.observed.ignores_ipvs_table();
                 let addresses = &outcome.observed.addresses;
                 self.report.faults =
                     undeclared_address_faults(state, member, &plan, holdings, addresses);
@@ -357,7 +310,8 @@ impl<K: Kernel> RoundRunner<K> {
             (observed, compared_services) = self.observe(scope, ReadDepth::FullTable).await?;
         }
         let plan = &self.restricted_plan(state);
-        let work = diff_within(&compared_services, &observed, plan, &self.owned);
+        let mut work = diff_within(&compared_services, &observed, plan, &self.owned);
+        sort_additions(&mut work.ops, &self.orders);
         let repairs =
             work.ops.iter().filter(|op| !follows_routes(&op.action, &self.owned)).collect();
         self.persist_ownership(&work.record)?;
@@ -367,11 +321,12 @@ impl<K: Kernel> RoundRunner<K> {
         if let Some(guard) = &self.guard {
             // Register before the first operation. The table of a director that is not a real server should outlive its
             // agent.
-            guard.set_services_to_remove(&if is_dual_role {
+            let services = if is_dual_role {
                 non_routed_services(&work.record, plan)
             } else {
                 BTreeSet::new()
-            });
+            };
+            guard.set_services_to_remove(&services, &self.handed_over.unchanged);
         }
         let resting_actions = self.resting_weight_actions(&compared_services, &observed, plan);
         if work.ops.is_empty() {
@@ -388,14 +343,18 @@ impl<K: Kernel> RoundRunner<K> {
         }
         // A dual-role node removes its services at every failover, and needs their connections if the VIPs return.
         let is_standby = holdings.sets.is_empty();
-        let pause = match is_dual_role {
-            true => ExpiryPause::for_removals(&mut self.kernel, &work.ops, is_standby).await,
-            false => ExpiryPause::default(),
+        let (expiry, sloppy) = match is_dual_role {
+            true => (
+                SysctlPause::for_removals(&mut self.kernel, &work.ops, is_standby).await,
+                SysctlPause::for_hashed_services(&mut self.kernel, &work.ops).await,
+            ),
+            false => Default::default(),
         };
         let result = execute_ops(&mut self.kernel, &work.ops).await;
-        pause.end(&mut self.kernel).await;
+        expiry.end(&mut self.kernel).await;
         self.report.operations += result.success_count;
         self.write_resting_weights(&resting_actions).await;
+        sloppy.end(&mut self.kernel).await;
         if result.failures.is_empty() {
             self.commit_ownership(&work.settled, is_dual_role)?;
         }
@@ -474,7 +433,8 @@ impl<K: Kernel> RoundRunner<K> {
     fn commit_ownership(&mut self, settled: &Owned, is_dual_role: bool) -> Result<(), String> {
         self.persist_ownership(settled)?;
         if let Some(guard) = self.guard.as_ref().filter(|_| is_dual_role) {
-            guard.set_services_to_remove(&non_routed_services(settled, &self.planner.plan()));
+            let services = non_routed_services(settled, &self.planner.plan());
+            guard.set_services_to_remove(&services, &self.handed_over.unchanged);
         }
         Ok(())
     }

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::kernel_target::Holdings;
+use lvsmesh_core::kernel_target::{HANDOVER_TIME, Holdings};
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::{Document, SetName};
+use tokio::time::Instant;
 
 use crate::lease::{LeaseCommand, LeaseHandle, LeaseInputs, Tenure};
 
@@ -37,6 +38,7 @@ impl Tenures {
         Holdings {
             sets: self.by_set.keys().cloned().collect(),
             claimed_groups: self.claimed_groups.clone(),
+            ..Holdings::default()
         }
     }
 
@@ -56,5 +58,28 @@ impl Tenures {
                 inputs.send_command(LeaseCommand::SetTableReady { set: set.clone(), epoch });
             }
         }
+    }
+}
+
+/// Remembers the tenures that ended less than [`HANDOVER_TIME`] ago.
+#[derive(Debug, Default)]
+pub(super) struct Handovers {
+    held: BTreeSet<SetName>,
+    ends: BTreeMap<SetName, Instant>,
+}
+
+impl Handovers {
+    /// Returns the holdings of `tenures`, with the sets that are still being handed over.
+    pub(super) fn holdings(&mut self, tenures: &Tenures) -> Holdings {
+        let (holdings, now) = (tenures.holdings(), Instant::now());
+        let previous = std::mem::replace(&mut self.held, holdings.sets.clone());
+        self.ends.extend(previous.into_iter().map(|set| (set, now + HANDOVER_TIME)));
+        self.ends.retain(|set, end| *end > now && !holdings.sets.contains(set));
+        Holdings { released_sets: self.ends.keys().cloned().collect(), ..holdings }
+    }
+
+    /// Returns when the next handover ends.
+    pub(super) fn next_end(&self) -> Option<Instant> {
+        self.ends.values().min().copied()
     }
 }

@@ -111,7 +111,11 @@ async fn reordering_readds_real_servers_one_by_one_and_keeps_table() {
     let [second, first] = real_servers.as_slice() else { panic!("{real_servers:?}") };
     machine.take_executed_actions();
 
-    let request = ReorderRequest { service: web_service_key(), real_servers: real_servers.clone() };
+    let request = ReorderRequest {
+        service: web_service_key(),
+        order: vec![],
+        real_servers: real_servers.clone(),
+    };
     machine.runner.reorder_real_servers(&request).await;
     let performed = machine.take_executed_actions();
     let [_, one, two, three, four, _] = performed.as_slice() else { panic!("{performed:?}") };
@@ -138,7 +142,11 @@ async fn reordering_temporarily_disables_expire_nodest_conn() {
     machine.take_executed_actions();
     machine
         .runner
-        .reorder_real_servers(&ReorderRequest { service: web_service_key(), real_servers })
+        .reorder_real_servers(&ReorderRequest {
+            service: web_service_key(),
+            order: vec![],
+            real_servers,
+        })
         .await;
     let performed = machine.take_executed_actions();
     let [first, _, _, _, _, last] = performed.as_slice() else { panic!("{performed:?}") };

@@ -1,6 +1,6 @@
 //! Keeps the real servers of routed services in the same order on all directors, because `mh` depends on it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lvsmesh_core::model::{Member, Vip};
@@ -9,7 +9,7 @@ use lvsmesh_core::state::State;
 use tokio::time::{Instant, sleep};
 
 use super::task_context::RoutedContext;
-use crate::controllers::hash_scheduler_sync::{self, Comparison, OrderScope};
+use crate::controllers::hash_scheduler_sync::{Comparison, compare_routed_order};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -84,12 +84,10 @@ async fn compare_order_with(
     if director.id == handles.fleet.identity.id {
         return Some(Comparison {
             rank: handles.routes.borrow().order_rank(vip),
-            reinsertions: Vec::new(),
+            reinsertions: BTreeMap::new(),
         });
     }
-    let outcome =
-        hash_scheduler_sync::compare_order(&handles.hash_order, director, OrderScope::Routed(vip))
-            .await;
+    let outcome = compare_routed_order(&handles.hash_order, director, vip).await;
     outcome.unwrap_or_else(|fault| {
         tracing::debug!(
             vip,

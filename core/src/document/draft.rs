@@ -9,7 +9,10 @@ use std::time::Duration;
 
 use super::grammar::Findings;
 use super::{Fault, Value, collect_violations, parse_unvalidated};
-use crate::model::{Attach, Check, Document, NewServers, NoQuorum, Pool, Vip};
+use crate::model::{
+    Attach, Check, Connections, Document, Forwarding, NewServers, NoQuorum, Pool, PoolIndex,
+    PoolSource, RealServer, Scheduler, SchedulerFlag, Service, Vip,
+};
 use crate::version::{Feature, LEVEL};
 
 /// The timeout of a `udp` check without `reply`. Such a check passes on silence, and a dead machine causes an error
@@ -28,6 +31,9 @@ pub struct Draft {
     omit_keep_prefix: Vec<usize>,
     /// The indexes of the pools that have a check, and omit `new_servers`.
     omit_new_servers: Vec<usize>,
+    omits_connections: bool,
+    /// The indexes of the services that omit both `scheduler` and `flags`.
+    omit_scheduler: Vec<usize>,
 }
 
 impl Draft {
@@ -38,12 +44,19 @@ impl Draft {
     /// Returns all faults, as [`decode`](super::decode) does. A pool that a service uses must also have `check`.
     pub fn read(tree: &Value) -> Result<Self, Vec<Fault>> {
         let (document, parse_faults) = parse_unvalidated(tree);
+        let is_unscheduled = |it| entry(it, "scheduler").or_else(|| entry(it, "flags")).is_none();
+        let services = items(tree, "services").iter().enumerate();
         let mut draft = Self {
             document,
             may_adapt: false,
             omit_attach: Vec::new(),
             omit_keep_prefix: Vec::new(),
             omit_new_servers: Vec::new(),
+            omits_connections: ["fleet", "ipvs", "connections"]
+                .into_iter()
+                .try_fold(tree, entry)
+                .is_none(),
+            omit_scheduler: services.filter(|(_, it)| is_unscheduled(it)).map(|it| it.0).collect(),
         };
         draft.complete_fleet(tree);
         draft.complete_groups(items(tree, "vips"));
@@ -72,7 +85,43 @@ impl Draft {
                 document.pools[index].new_servers = NewServers::Auto;
             }
         }
+        let ipvs = &mut document.fleet.ipvs;
+        if self.omits_connections && cluster_version >= Feature::KEPT_CONNECTIONS.level() {
+            ipvs.connections = Connections::Auto;
+        }
+        if ipvs.connections == Connections::Auto && ipvs.sync.is_none() {
+            for index in self.hashed_services(current) {
+                document.services[index].scheduler = Scheduler::Mh;
+                document.services[index].flags.insert(SchedulerFlag::MhPort);
+            }
+        }
         document
+    }
+
+    /// Returns the indexes of the services that default to `mh` under `connections: auto`.
+    fn hashed_services(&self, current: &Document) -> Vec<usize> {
+        let pools = PoolIndex::new(&self.document);
+        let hashed_now = current.services.iter().filter(|it| it.scheduler == Scheduler::Mh);
+        let hashed_now: BTreeSet<&String> = hashed_now.map(|it| &it.name).collect();
+        let is_suited = |index: &usize| {
+            let service = &self.document.services[*index];
+            let fits = |listed: &[RealServer]| {
+                listed.len() <= Service::MAX_HASHED_SERVERS || hashed_now.contains(&service.name)
+            };
+            // With a threshold, the choice of a server depends on the connections that one director has seen.
+            let is_plain = |it: &RealServer| {
+                it.upper_threshold == 0 && service.forwarding_to(it) != Forwarding::Nat
+            };
+            service.is_tcp()
+                && service.persistence.timeout.is_zero()
+                && !service.one_packet
+                && service.forwarding != Forwarding::Nat
+                && pools.tiers(service).all(|pool| match &pool.source {
+                    PoolSource::Listed(listed) => fits(listed) && listed.iter().all(is_plain),
+                    PoolSource::Discovery(_) => true,
+                })
+        };
+        self.omit_scheduler.iter().copied().filter(is_suited).collect()
     }
 
     /// Returns the document for a fleet that `lvs-agent init` has just created.

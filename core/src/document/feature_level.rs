@@ -5,7 +5,7 @@
 
 use super::grammar::simple_fields::Settings;
 use super::{ipvs, pool, service, vip, vrrp};
-use crate::model::{Document, NewServers, NoQuorum, Pool, PoolSource, ServicePorts};
+use crate::model::{Connections, Document, NewServers, NoQuorum, Pool, PoolSource, ServicePorts};
 use crate::version::{Feature, OLDEST};
 
 /// A key or command that requires a feature level above [`OLDEST`].
@@ -28,6 +28,11 @@ pub fn needs(document: &Document) -> Vec<Need> {
             word: NoQuorum::Adaptive.name().to_owned(),
             level: Feature::ADAPTIVE_QUORUM.level(),
         }));
+    needs.extend((document.fleet.ipvs.connections == Connections::Auto).then(|| Need {
+        path: "fleet.ipvs.connections".to_owned(),
+        word: Connections::Auto.name().to_owned(),
+        level: Feature::KEPT_CONNECTIONS.level(),
+    }));
     needs.extend(object_needs(|| "fleet.ipvs".to_owned(), &ipvs::SETTINGS, &document.fleet.ipvs));
     for (index, group) in document.vips.iter().enumerate() {
         needs.extend(object_needs(|| format!("vips[{index}]"), &vip::SETTINGS, group));

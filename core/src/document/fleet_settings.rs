@@ -10,7 +10,7 @@ use super::{ipvs, notifications, service_registration};
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
-use crate::model::{Failback, Fleet, Ipvs, NoQuorum, Notifications, text};
+use crate::model::{Failback, Fleet, NoQuorum, Notifications, text};
 
 settings! {
     FLEET, SETTINGS: Fleet { failback, ipvs, notifications, publish }
@@ -80,7 +80,7 @@ pub(super) fn write(fleet: &Fleet) -> Value {
         fleet,
         [
             Some(fleet.failback.name().into()),
-            (fleet.ipvs != Ipvs::default()).then(|| ipvs::write(&fleet.ipvs)),
+            Some(ipvs::write(&fleet.ipvs)),
             fleet.failback.delay().map(write_duration),
             (fleet.notifications != Notifications::default())
                 .then(|| notifications::write(&fleet.notifications)),

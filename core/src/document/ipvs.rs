@@ -23,7 +23,8 @@ settings! {
     Key::new("sync", Kind::Map(&SYNC), "Connection synchronization from the holder to the standbys");
     Key::new("sysctls", Kind::Map(&SYSCTLS), "Settings in `net.ipv4.vs`");
     Key::new("connections", Kind::Word(&CONNECTIONS),
-        "Whether established connections survive a failover").defaults_to(literal!("drop")) => connections;
+        "Whether established connections survive a failover").defaults_to(literal!("drop"))
+        .in_files("`auto`, or `drop` below cluster version 11") => connections;
     Key::new("notrack", Kind::Boolean,
         "Lets FINs and resets pass a director's firewall that drops invalid packets, as ufw and firewalld do. Implied \
          by `source_nat`").defaults_to(literal!(false)) => notrack.omit_default();

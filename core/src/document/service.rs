@@ -43,8 +43,8 @@ settings! {
         "With `fwmark`: up to 64 ports or ranges that the directors mark. If omitted, your own firewall rules must set \
         the mark").up_to(64);
     Key::new("scheduler", Kind::Word(&SCHEDULER),
-        "IPVS scheduler. Defaults to `mh` in a routed VIP group, or if `connections: keep` is set and `sync` is not")
-        .defaults_to(literal!("wlc"));
+        "IPVS scheduler").defaults_to(literal!("wlc"))
+        .in_files("`mh` with `mh-port` where hashing keeps the connections, otherwise `wlc`");
     Key::new("flags", Kind::List(&Kind::Word(&FLAG)), "Scheduler flags").up_to(7);
     Key::new("one_packet", Kind::Boolean, "One-packet scheduling, for UDP and `fwmark`").defaults_to(literal!(false))
         => one_packet.omit_default();

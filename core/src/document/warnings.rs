@@ -230,7 +230,7 @@ fn failback_warning(document: &Document) -> Option<String> {
         ));
     }
     match (fleet.failback, &fleet.ipvs.sync) {
-        (Failback::Delayed(delay), None) if !document.services.is_empty() => Some(format!(
+        (Failback::Delayed(delay), None) if !unkept_services(document).is_empty() => Some(format!(
             "fleet.failback: without `fleet.ipvs.sync`, the preferred director has no IPVS entries for the open connections; the VIPs move back after {} regardless",
             text::duration(delay)
         )),
@@ -300,18 +300,10 @@ fn hash_scheduler_warnings(document: &Document) -> impl Iterator<Item = String> 
         if service.scheduler == Scheduler::Dh {
             return Some(format!("services[{index}].scheduler: {}", dh_zero_weight_warning(name)));
         }
-        let is_weighted_hash = matches!(service.scheduler, Scheduler::Sh | Scheduler::Mh);
-        let PoolSource::Listed(listed) = &pools.get(is_weighted_hash.then_some(&service.pool)?)?.source else { return None };
-        let weights = || listed.iter().map(|it| u64::from(it.weight));
-        let (slots, needed): (u64, u64) = if service.scheduler == Scheduler::Sh {
-            (256, weights().sum())
-        } else {
-            // The kernel divides the weights by their GCD and keeps six bits.
-            let unit = weights().fold(0, gcd).max(1);
-            let shift = (weights().max()? / unit).checked_ilog2()?.saturating_sub(5);
-            (4093, weights().map(|weight| ((weight / unit) >> shift).max(1)).sum())
-        };
-        (needed > slots).then(|| format!("services[{index}].scheduler: the weights of `{name}` need {needed} hash slots but {} has {slots}, so some real servers get too few clients or none; use smaller weights", service.scheduler.name()))
+        let pool = pools.get(&service.pool).filter(|_| service.scheduler == Scheduler::Sh)?;
+        let PoolSource::Listed(listed) = &pool.source else { return None };
+        let needed: u64 = listed.iter().map(|it| u64::from(it.weight)).sum();
+        (needed > 256).then(|| format!("services[{index}].scheduler: the weights of `{name}` need {needed} hash slots but sh has 256, so some real servers get too few clients or none; use smaller weights"))
     })
 }
 
@@ -321,10 +313,6 @@ pub fn dh_zero_weight_warning(service: &str) -> String {
     format!(
         "the dh scheduler refuses new clients of `{service}` while the real server that they hash to is drained or has weight 0"
     )
-}
-
-const fn gcd(a: u64, b: u64) -> u64 {
-    if b == 0 { a } else { gcd(b, a % b) }
 }
 
 /// Warns if a service is published in Consul under a name that a pool uses for discovery.
@@ -373,42 +361,38 @@ fn unreachable_quorum_warnings(document: &Document) -> impl Iterator<Item = Stri
 
 fn connection_loss_warnings(document: &Document) -> Vec<String> {
     let ipvs = &document.fleet.ipvs;
-    let services = document.services.iter().enumerate();
-    let services = services.filter(|(_, service)| {
-        !service.one_packet && !service.source_nat && document.routed_group(service).is_none()
-    });
-    match (ipvs.connections, &ipvs.sync) {
-        (_, Some(_)) if ipvs.sysctls.effective().get("sync_qlen_max") == Some(&0) => vec![
+    if ipvs.sync.is_some() && ipvs.sysctls.effective().get("sync_qlen_max") == Some(&0) {
+        return vec![
             "fleet.ipvs.sysctls.values: with `sync_qlen_max` 0 the kernel sends nothing, so `fleet.ipvs.sync` has no effect".to_owned(),
-        ],
-        (_, Some(_)) => vec![],
-        (Connections::Drop, None) => {
-            let lost: Vec<_> = services.map(|(_, service)| service.name.as_str()).collect();
-            if lost.is_empty() {
-                return vec![];
-            }
-            vec![format!(
-                "fleet.ipvs.connections: open connections of {} will not survive a failover; to preserve them, set `connections: keep`, with or without `sync`",
-                summarize_names(&lost)
-            )]
-        }
-        (Connections::Keep, None) => truncate_warnings(services.filter(|(_, service)| !schedules_consistently(service)).map(
-            |(index, service)| {
-                format!(
-                    "services[{index}].scheduler: {} is not deterministic across directors, so open connections of `{}` will not survive a failover despite `connections: keep`; use `mh` with `mh-port`, or `fleet.ipvs.sync`",
-                    service.scheduler.name(),
-                    service.name
-                )
-            },
-        )),
+        ];
     }
+    let lost = unkept_services(document);
+    let remedy = match ipvs.connections {
+        Connections::Drop => {
+            "to keep them, run `lvsctl fleet set ipvs.connections=` and then `lvsctl service set NAME scheduler=`"
+        }
+        Connections::Keep | Connections::Auto => {
+            "without the scheduler `mh`, they need `fleet.ipvs.sync`"
+        }
+    };
+    Vec::from_iter((!lost.is_empty()).then(|| {
+        format!(
+            "fleet.ipvs.connections: open connections of {} will not survive a failover; {remedy}",
+            summarize_names(&lost)
+        )
+    }))
 }
 
-/// Whether all directors pick the same real server for a connection without connection sync. `sh` and `dh` do not,
-/// because their tables depend on the order in which real servers were added (`ip_vs_sh.c`, `ip_vs_dh.c`). For `mh`,
-/// the order only decides slot collisions (`ip_vs_mh.c`).
-fn schedules_consistently(service: &Service) -> bool {
-    service.scheduler == Scheduler::Mh
+/// Returns the names of the services whose connections another setting could keep through a failover.
+fn unkept_services(document: &Document) -> Vec<&str> {
+    let ipvs = &document.fleet.ipvs;
+    let is_lost = |it: &&Service| {
+        let has_no_connections =
+            it.one_packet || (it.is_udp() && ipvs.connections != Connections::Keep);
+        let is_kept = ipvs.keeps_connections_of(it) || document.routed_group(it).is_some();
+        !has_no_connections && !is_kept && !it.source_nat
+    };
+    document.services.iter().filter(is_lost).map(|it| it.name.as_str()).collect()
 }
 
 #[cfg(test)]
@@ -516,12 +500,14 @@ mod tests {
 
     #[test]
     fn warns_if_connections_will_not_survive_failover() {
-        use Connections::{Drop, Keep};
+        use Connections::{Auto, Drop, Keep};
         #[rustfmt::skip]
         let cases = [
             (Drop, Scheduler::Wlc, false, Some("fleet.ipvs.connections")),
-            (Keep, Scheduler::Wlc, false, Some("services[0].scheduler: wlc")),
-            (Keep, Scheduler::Sh,  false, Some("services[0].scheduler: sh")),
+            (Drop, Scheduler::Mh,  false, Some("fleet.ipvs.connections")),
+            (Auto, Scheduler::Wlc, false, Some("fleet.ipvs.connections")),
+            (Keep, Scheduler::Sh,  false, Some("fleet.ipvs.connections")),
+            (Auto, Scheduler::Mh,  false, None),
             (Keep, Scheduler::Mh,  false, None),
             (Keep, Scheduler::Wlc, true,  None),
             (Drop, Scheduler::Wlc, true,  None),
@@ -565,14 +551,7 @@ mod tests {
         assert!(
             warnings_for(Scheduler::Sh, &[300, 300]).contains("need 600 hash slots but sh has 256")
         );
-        assert!(
-            warnings_for(Scheduler::Mh, &[&[100; 99][..], &[99]].concat())
-                .contains("need 4999 hash slots")
-        );
-        assert_eq!(
-            [warnings_for(Scheduler::Sh, &[30, 30]), warnings_for(Scheduler::Mh, &[100; 99])],
-            ["", ""]
-        );
+        assert_eq!(warnings_for(Scheduler::Sh, &[30, 30]), "");
     }
 
     #[test]
@@ -612,7 +591,7 @@ mod tests {
         let cases = [
             (Failback::Never,     2, false, None),
             (delayed,             2, true,  None),
-            (delayed,             2, false, Some("without `fleet.ipvs.sync`")),
+            (delayed,             2, false, None),
             (delayed,             1, true,  None),
             (Failback::Immediate, 0, true,  Some("no VIP group has a `vips[].preference`")),
             (Failback::Immediate, 2, true,  Some("does not wait")),
@@ -629,6 +608,10 @@ mod tests {
                 Some(part) => assert!(lines.len() == 1 && lines[0].contains(part), "{context}"),
             }
         }
+        let mut document = document_with_service(Connections::Auto, Scheduler::Wlc, false);
+        document.fleet.failback = delayed;
+        document.vips.push(vip_with_preference(&["lvs-1"]));
+        assert!(advice(&document).concat().contains("the VIPs move back after 60s regardless"));
     }
 
     #[test]

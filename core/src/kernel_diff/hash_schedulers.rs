@@ -4,16 +4,45 @@
 //! compete for a slot. The kernel inserts a new real server at the head of the list (`__ip_vs_update_dest` in
 //! `ip_vs_ctl.c`), so the order depends on when each was added.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use super::desired_kernel_state::Fnv1a;
 use super::ipvs_table::VirtualService;
-use super::{Destination, ServiceKey, TableAction};
+use super::{Action, Destination, Op, ServiceKey, TableAction};
+use crate::model::Scheduler;
 
 /// Schedulers that choose only by a hash of the packet and use no director-local state (`ip_vs_mh.c`, `ip_vs_sh.c`,
 /// `ip_vs_dh.c`).
 const HASH_SCHEDULERS: [&str; 3] = ["mh", "sh", "dh"];
+
+/// The real servers of each service, in the kernel's order.
+pub type RealServerOrders = BTreeMap<ServiceKey, Vec<SocketAddr>>;
+
+#[must_use]
+pub fn depends_on_order(scheduler: Scheduler) -> bool {
+    HASH_SCHEDULERS.contains(&scheduler.name())
+}
+
+/// Sorts the additions of real servers to each service, so that the kernel lists them as in `orders`. Those that
+/// `orders` lacks are added last, as on a director that had the others already.
+pub fn sort_additions(ops: &mut [Op], orders: &RealServerOrders) {
+    let addition = |op: &Op| {
+        let Action::Table(TableAction::AddDestination(key, address, _)) = op.action else {
+            return None;
+        };
+        Some((key, address))
+    };
+    let service = |op: &Op| addition(op).map(|(key, _)| key);
+    for additions in ops.chunk_by_mut(|first, next| service(first) == service(next)) {
+        let Some(order) = service(&additions[0]).and_then(|key| orders.get(&key)) else { continue };
+        let positions: BTreeMap<&SocketAddr, usize> = order.iter().zip(0..).collect();
+        additions.sort_by_key(|op| {
+            Reverse(addition(op).and_then(|(_, it)| positions.get(&it).copied()))
+        });
+    }
+}
 
 /// Returns a hash of the service's scheduler, flags, real servers and weights for comparing directors, or `None` if the
 /// scheduler does not hash. The collision probability is 2^-64. [`order_digest`] covers the order of real servers.

@@ -126,6 +126,9 @@ pub struct Globals {
     pub daemons: Vec<SyncDaemon>,
 }
 
+/// With this sysctl, a director that runs the backup sync daemon forwards nothing.
+pub(crate) const BACKUP_ONLY: &str = "net/ipv4/vs/backup_only";
+
 /// The desired global IPVS settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WantedGlobals {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use super::addresses_and_sysctls::{Address, SettingChange, Sysctl};
 use super::conntrack::ObservedConntrack;
-use super::ipvs_settings::{Globals, SyncDaemon, Timeout};
+use super::ipvs_settings::{BACKUP_ONLY, Globals, SyncDaemon, SyncRole, Timeout};
 use super::ipvs_table::{ServiceKey, Table};
 use super::{firewall_marks, forwarding};
 
@@ -29,6 +29,16 @@ pub struct Observed {
     pub marks: firewall_marks::ObservedMarks,
     /// The nftables rules for `notrack` and source NAT.
     pub conntrack: ObservedConntrack,
+}
+
+impl Observed {
+    /// Whether `backup_only` is in effect, so that packets pass IPVS whatever its table has.
+    #[must_use]
+    pub fn ignores_ipvs_table(&self) -> bool {
+        let mut daemons = self.globals.iter().flat_map(|it| &it.daemons);
+        daemons.any(|it| it.role == SyncRole::Backup)
+            && self.sysctls.get(&Sysctl(BACKUP_ONLY.to_owned())) == Some(&1)
+    }
 }
 
 /// The ownership record: the kernel objects that lvsmesh manages. Each is recorded on disk *before* it is created.

@@ -10,13 +10,16 @@ use super::directors_in_pools::must_not_receive_sync;
 use super::forwarding_setup::NatSettings;
 use super::holdings::GroupRoles;
 use super::ipvs_table::service_key;
+use super::standby_tables::needs_backup_only;
 use crate::kernel_diff::firewall_marks::{MarkRule, Marks};
 use crate::kernel_diff::ip_forwarding::NatReplies;
-use crate::kernel_diff::ipvs_settings::{SyncDaemon, SyncRole, Timeout, WantedGlobals};
+use crate::kernel_diff::ipvs_settings::{
+    BACKUP_ONLY, SyncDaemon, SyncRole, Timeout, WantedGlobals,
+};
 use crate::kernel_diff::{DirectorSettings, RealServerConfig, Sysctl, Want, arp_sysctls};
 use crate::model::OnFailure;
 use crate::model::ipvs::setting_named;
-use crate::model::{Attach, Connections, Document, Listen, PortRange, Vip};
+use crate::model::{Attach, Connections, Document, Listen, PortRange, Scheduler, Vip};
 use crate::state::State;
 
 /// IPVS sysctls for routed VIPs. The router may move a connection to another director at any packet, and may send ICMP
@@ -24,9 +27,9 @@ use crate::state::State;
 const ROUTED_SYSCTLS: [(&str, i64); 3] =
     [("sloppy_tcp", 1), ("sloppy_sctp", 1), ("schedule_icmp", 1)];
 
-/// Connection sync sysctls for routed VIPs: sync each connection immediately, then every 10 s while it has traffic.
-const ROUTED_SYNC_SYSCTLS: [(&str, i64); 3] =
-    [("sync_threshold", 0), ("sync_period", 0), ("sync_refresh_period", 10)];
+/// Sync each connection immediately, then every 10 s while it has traffic. By default the kernel repeats a connection
+/// only every 50 packets, so a quiet one would not reach a director that has rebooted.
+const TIMED_SYNC_SYSCTLS: [(&str, i64); 2] = [("sync_period", 0), ("sync_refresh_period", 10)];
 
 /// Returns the IPVS sysctls that are enabled under every profile to move clients off a dead real server, each with its
 /// purpose and side effect. Omits sysctls that the document sets.
@@ -73,6 +76,18 @@ pub(super) fn plan_director_settings(
     {
         daemon.role = SyncRole::Master;
         director.globals.both_roles = false;
+    }
+    let backup_only = Sysctl(BACKUP_ONLY.to_owned());
+    if roles.allows_backup_only && needs_backup_only(state.document(), real_server_config) {
+        director.sysctls.insert(backup_only.clone(), Want::Exactly(1));
+    }
+    // With `backup_only`, the backup daemon would make a former holder reset the packets that still arrive.
+    if let Some(daemon) = &mut director.globals.daemon
+        && !roles.released.is_empty()
+        && state.document().fleet.ipvs.connections.are_kept()
+        && director.sysctls.get(&backup_only) == Some(&Want::Exactly(1))
+    {
+        daemon.role = SyncRole::Master;
     }
     if expires_connections_by_default(state.document()) {
         let name = Sysctl(format!("net/ipv4/vs/{EXPIRE_NODEST_CONN}"));
@@ -157,18 +172,27 @@ fn settings_from_document(document: &Document, roles: &GroupRoles) -> DirectorSe
         sysctls.insert("backup_only", 0);
     }
     if has_routed_vips {
-        for (name, value) in
-            ROUTED_SYSCTLS.iter().chain(ipvs.sync.iter().flat_map(|_| &ROUTED_SYNC_SYSCTLS))
+        let sync = [("sync_threshold", 0)].into_iter().chain(TIMED_SYNC_SYSCTLS);
+        for (name, value) in ROUTED_SYSCTLS.into_iter().chain(sync.filter(|_| ipvs.sync.is_some()))
         {
-            sysctls.insert(name, *ipvs.sysctls.values.get(name).unwrap_or(value));
+            sysctls.insert(name, ipvs.sysctls.values.get(name).copied().unwrap_or(value));
         }
     }
-    let keep_connections = ipvs.connections == Connections::Keep;
-    if keep_connections && ipvs.sync.is_none() {
-        // Without connection sync, accept mid-stream packets of connections that started on another director.
-        for name in ["sloppy_tcp", "sloppy_sctp"] {
-            sysctls.entry(name).or_insert(1);
-        }
+    let keep_connections = ipvs.connections.are_kept();
+    let sets_timing = TIMED_SYNC_SYSCTLS.iter().any(|(name, _)| sysctls.contains_key(name));
+    if keep_connections && ipvs.sync.is_some() && !sets_timing {
+        sysctls.extend(TIMED_SYNC_SYSCTLS);
+    }
+    // Accept mid-stream packets of connections that started on another director.
+    let hashes_tcp =
+        || document.services.iter().any(|it| it.is_tcp() && it.scheduler == Scheduler::Mh);
+    let sloppy: &[&str] = match ipvs.connections {
+        Connections::Keep if ipvs.sync.is_none() => &["sloppy_tcp", "sloppy_sctp"],
+        Connections::Auto if hashes_tcp() => &["sloppy_tcp"],
+        Connections::Keep | Connections::Auto | Connections::Drop => &[],
+    };
+    for name in sloppy {
+        sysctls.entry(name).or_insert(1);
     }
     if let Some(threshold) = sync_threshold(keep_connections && ipvs.sync.is_some(), &sysctls) {
         sysctls.entry("sync_threshold").or_insert(threshold);

@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use super::document_index::DocumentIndex;
 use super::holdings::Holdings;
 use super::real_server_setup::plan_real_server_config;
+use crate::kernel_diff::ipvs_settings::BACKUP_ONLY;
 use crate::kernel_diff::{Address, Method, NodePlan, RealServerConfig, Sysctl, Want};
 use crate::model::{Document, Member, RealServer, Service, Vip};
 use crate::state::State;
@@ -94,8 +95,7 @@ pub fn undeclared_address_faults(
     holdings: &Holdings,
     local_addresses: &BTreeSet<Address>,
 ) -> Vec<String> {
-    // With this sysctl, a director that runs the backup sync daemon forwards nothing.
-    let backup_only = Sysctl("net/ipv4/vs/backup_only".to_owned());
+    let backup_only = Sysctl(BACKUP_ONLY.to_owned());
     let forwards_nothing = plan.director.globals.daemon.is_some()
         && plan.director.sysctls.get(&backup_only) == Some(&Want::Exactly(1));
     if forwards_nothing || !has_several_directors(state) {

@@ -18,6 +18,7 @@ use crate::model::{
 
 const NODE_REMOVED_REASON: &str =
     "its node was removed from the fleet; rejoin the node, or remove the real server from the pool";
+use crate::version::Feature;
 
 /// The eligibility decision for one real server and one VIP.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -226,9 +227,16 @@ pub(super) fn assess_real_servers<'a>(
     for index in failed {
         let assessment = &mut assessments[index];
         // Removing the real server would cut its connections, and change the hash order on this director only.
-        let keeps_hash_position = uses_local_results()
+        let is_local_failure = uses_local_results()
             && !service.is_udp()
             && state.has_no_replicated_fault(&pool.name, assessment.real_server.socket_addr());
+        // A drained real server fails because it is restarted. If it left the table, it would return at another
+        // position, and connections to the other real servers would hash differently at the next failover.
+        let is_restarting = assessment.inputs.drain.is_some()
+            && service.is_tcp()
+            && service.hashes_alike()
+            && state.allows(Feature::KEPT_CONNECTIONS);
+        let keeps_hash_position = is_local_failure || is_restarting;
         if missing > 0 && assessment.real_server.weight > 0 {
             (assessment.serving, assessment.kept_by_min_healthy) = (true, true);
             missing -= 1;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use super::standby_tables::allows_backup_only;
 use crate::kernel_diff::ServiceKey;
 use crate::model::{Document, Listen, NodeId, Service, SetName, Vip};
 use crate::state::State;
@@ -16,6 +17,12 @@ pub struct Holdings {
     /// The VIP groups that the node has claimed. They count even if the document has just moved them to another set or
     /// to other directors, because clients use this node until it releases them.
     pub claimed_groups: BTreeSet<String>,
+    /// The failover sets whose tenure ended less than [`HANDOVER_TIME`](super::HANDOVER_TIME) ago.
+    pub released_sets: BTreeSet<SetName>,
+    /// Whether the kernel may act on its IPVS table, because `backup_only` is not known to be in effect.
+    pub is_table_active: bool,
+    /// Whether another program has IPVS services on the node.
+    pub has_foreign_services: bool,
 }
 
 impl Holdings {
@@ -23,7 +30,7 @@ impl Holdings {
     #[must_use]
     pub fn all_sets(document: &Document) -> Self {
         let sets = document.named_sets().cloned().chain([SetName::DEFAULT]).collect();
-        Self { sets, claimed_groups: BTreeSet::new() }
+        Self { sets, ..Self::default() }
     }
 
     /// Returns every VIP group, whatever its `directors`, or nothing.
@@ -35,12 +42,14 @@ impl Holdings {
         Self { claimed_groups, ..Self::all_sets(document) }
     }
 
-    /// Whether the node has claimed the group of this IPVS service, or has a tenure for its set.
+    /// Whether the node may get packets for this IPVS service: it has claimed the group, or has or just had a tenure
+    /// for its set.
     #[must_use]
     pub fn includes_service(&self, document: &Document, key: &ServiceKey) -> bool {
         vip_group_of(document, key).is_some_and(|vip| {
             !vip.is_routed()
                 && (self.sets.contains(&vip.failover_set)
+                    || self.released_sets.contains(&vip.failover_set)
                     || self.claimed_groups.contains(&vip.name))
         })
     }
@@ -67,12 +76,19 @@ pub fn vip_group_of<'a>(document: &'a Document, key: &ServiceKey) -> Option<&'a 
 /// One node's role for each VIP group: holder, standby, or none. It is a standby for routed groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct GroupRoles {
+    pub(super) node: NodeId,
     /// Whether the node has a tenure for any set, even for one without groups.
     pub(super) has_tenure: bool,
     /// The groups that the node holds, by name.
     pub(super) held: BTreeSet<String>,
     /// The groups that the node neither holds nor may hold, by name. It does not configure them as a director.
     pub(super) excluded: BTreeSet<String>,
+    /// The groups that the node has just released, by name.
+    pub(super) released: BTreeSet<String>,
+    /// Whether lvsmesh may set `backup_only` on the node.
+    pub(super) allows_backup_only: bool,
+    /// Whether it may, and the kernel already ignores its table because of that.
+    pub(super) has_idle_table: bool,
 }
 
 impl GroupRoles {
@@ -80,7 +96,7 @@ impl GroupRoles {
         let (document, member) = (state.document(), state.member(node));
         let mut allowed_sets = document.failover_sets();
         allowed_sets.retain(|set| member.is_some_and(|member| document.may_hold(set, member)));
-        let (mut held, mut excluded) = (BTreeSet::new(), BTreeSet::new());
+        let [mut held, mut excluded, mut released] = [(); 3].map(|()| BTreeSet::new());
         for vip in document.held() {
             let is_allowed = allowed_sets.contains(&vip.failover_set);
             if holdings.claimed_groups.contains(&vip.name)
@@ -89,9 +105,27 @@ impl GroupRoles {
                 held.insert(vip.name.clone());
             } else if !is_allowed {
                 excluded.insert(vip.name.clone());
+            } else if holdings.released_sets.contains(&vip.failover_set) {
+                released.insert(vip.name.clone());
             }
         }
-        Self { has_tenure: !holdings.sets.is_empty(), held, excluded }
+        let allows_backup_only =
+            allows_backup_only(state.declared_document()) && !holdings.has_foreign_services;
+        Self {
+            node,
+            has_tenure: !holdings.sets.is_empty(),
+            held,
+            excluded,
+            released,
+            allows_backup_only,
+            has_idle_table: allows_backup_only && !holdings.is_table_active,
+        }
+    }
+
+    /// Whether a director that is also a real server has the same IPVS services in both roles.
+    pub(super) fn has_same_services(&self, other: &Self) -> bool {
+        (&self.held, &self.released, self.has_idle_table)
+            == (&other.held, &other.released, other.has_idle_table)
     }
 
     pub(super) fn holds(&self, vip: &Vip) -> bool {

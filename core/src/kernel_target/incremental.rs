@@ -158,12 +158,13 @@ impl CachedPlan {
         let old_state = Arc::clone(&self.state);
         let (old_document, new_document) = (old_state.document(), state.document());
         // On a director that is also a real server for a VIP, the holder role can affect every service.
-        let globals_unchanged = (roles.held == self.roles.held
+        let globals_unchanged = (roles.has_same_services(&self.roles)
             || self.plan.real_server.addresses.is_empty())
             && roles.excluded == self.roles.excluded
             && old_state.has_same_members(state)
             && old_state.has_same_reported_addresses(state)
             && old_state.has_same_local_overlay(state)
+            && old_state.cluster_version() == state.cluster_version()
             && old_state.ip_forward() == state.ip_forward()
             && old_document.vips == new_document.vips
             && old_document.fleet == new_document.fleet;

@@ -6,11 +6,12 @@ use std::net::{IpAddr, SocketAddr};
 use super::holdings::GroupRoles;
 use super::lookup_cache::LookupCache;
 use super::sorry_pools;
+use super::standby_tables::StandbyService;
 use super::weights::WeightScaler;
 use crate::kernel_diff::{
     Destination, Method, RealServerConfig, ServiceKey, ServiceSpec, VirtualService,
 };
-use crate::model::{Connections, Forwarding, Listen, Pool, Scheduler, SchedulerFlag, Service, Vip};
+use crate::model::{Forwarding, Listen, Pool, Scheduler, SchedulerFlag, Service, Vip};
 
 /// Returns a director's IPVS entries for a service. `real_server_config` is the same node's configuration as a real
 /// server.
@@ -25,16 +26,22 @@ pub(super) fn virtual_services<'a>(
     if roles.excludes(vip) {
         return Vec::new();
     }
-    // Only the holder may forward a VIP that it also serves as a real server on `lo`. On other directors packets would
-    // loop.
-    let is_holder = roles.holds(vip);
-    let keep_connections =
-        vip.is_routed() || lookup.state.document().fleet.ipvs.connections == Connections::Keep;
-    let served = service
-        .served(vip)
-        .filter(|address| is_holder || !real_server_config.addresses.contains(address));
+    let state = lookup.state;
+    let keep_connections = vip.is_routed() || state.document().fleet.ipvs.connections.are_kept();
+    let as_standby = StandbyService::new(state, service, vip, roles);
+    let form = |address: &IpAddr| {
+        let is_standby = !roles.holds(vip) && real_server_config.addresses.contains(address);
+        if is_standby { as_standby } else { StandbyService::Complete }
+    };
+    let served = service.served(vip).filter(|address| form(address) != StandbyService::Absent);
     let virtual_service = |address| {
-        let (destinations, resting) = plan_destinations(lookup, service, pool, address);
+        let (mut destinations, resting) = plan_destinations(lookup, service, pool, address);
+        if form(&address) == StandbyService::KnownConnections {
+            let own = state.member(roles.node).map(|it| state.machine_addresses(it));
+            let own = own.unwrap_or_default();
+            let others = destinations.iter_mut().filter(|(it, _)| !own.contains(&it.ip()));
+            others.for_each(|(_, destination)| destination.weight = 0);
+        }
         let has_zero_weight = destinations.values().any(|destination| destination.weight == 0);
         let spec = service_spec(service, address, keep_connections, has_zero_weight);
         (service_key(service, address), VirtualService { spec, destinations, resting })
@@ -111,11 +118,7 @@ fn plan_destinations<'a>(
             // If a real server is in several pools, the active pool's settings apply.
             destinations.entry(address).or_insert_with(|| {
                 if real_server.weight == 0 && service.scheduler == Scheduler::Mh {
-                    let weight = match &assessment.suspicion {
-                        Some(suspicion) => weights.ipvs_weight(&suspicion.unsuspected),
-                        None => weights.resting_weight(assessment.inputs.listed_weight),
-                    };
-                    resting.insert(address, weight);
+                    resting.insert(address, weights.hashing_weight(assessment));
                 }
                 Destination {
                     weight: weights.ipvs_weight(real_server),

@@ -12,6 +12,7 @@ mod found_services;
 mod host;
 mod incremental_planning;
 mod ip_forwarding;
+mod kept_connections;
 mod listeners;
 mod new_servers;
 mod overrides;

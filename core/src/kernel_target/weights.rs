@@ -3,10 +3,16 @@
 //! `sh` and `mh` assign hash slots round-robin, giving each real server as many as its weight. A real server whose turn
 //! comes after the table is full gets no clients.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use super::eligibility::Assessment;
+use super::hash_weights::fit_to_table;
 use super::sorry_pools::Tier;
 use crate::command::FULL_WEIGHT_TENTHS;
 use crate::model::{Pool, RealServer, Scheduler, Service};
 use crate::state::State;
+use crate::version::Feature;
 
 /// Converts one pool's configured weights to IPVS weights, allowing for slow start and the scheduler's hash size.
 pub(super) struct WeightScaler<'a> {
@@ -15,6 +21,8 @@ pub(super) struct WeightScaler<'a> {
     /// `(numerator, denominator)` that converts a weight times its slow start tenths to an IPVS weight.
     scale_ratio: (u64, u64),
     max_listed_weight: u32,
+    /// The weights that replace the scaled ones, if `mh` could not honour those.
+    fitted: BTreeMap<SocketAddr, u32>,
 }
 
 impl<'a> WeightScaler<'a> {
@@ -44,26 +52,43 @@ impl<'a> WeightScaler<'a> {
         } else {
             (1, 1)
         };
-        Self { state, pool, scale_ratio, max_listed_weight: listed_weights().max().unwrap_or(0) }
+        let max_listed_weight = listed_weights().max().unwrap_or(0);
+        let mut scaler =
+            Self { state, pool, scale_ratio, max_listed_weight, fitted: BTreeMap::new() };
+        // Directors of the previous release must have the same table.
+        if service.scheduler == Scheduler::Mh && state.allows(Feature::KEPT_CONNECTIONS) {
+            let in_table = || tier.assessments.iter().filter(|it| it.serving);
+            let weights: Vec<u32> = in_table().map(|it| scaler.hashing_weight(it)).collect();
+            let addresses = in_table().map(|it| it.real_server.socket_addr());
+            scaler.fitted = addresses.zip(fit_to_table(&weights).unwrap_or_default()).collect();
+        }
+        scaler
     }
 
     /// Returns the real server's IPVS weight for when its pool is active.
     pub(super) fn ipvs_weight(&self, real_server: &RealServer) -> u32 {
-        let share = self.state.slow_start_tenths(&self.pool.name, real_server.socket_addr());
+        let address = real_server.socket_addr();
         if real_server.weight == 0 {
-            0
-        } else {
-            self.scale_weight(real_server.weight, share.unwrap_or(FULL_WEIGHT_TENTHS))
+            return 0;
         }
+        self.fitted.get(&address).copied().unwrap_or_else(|| {
+            let share = self.state.slow_start_tenths(&self.pool.name, address);
+            self.scale_weight(real_server.weight, share.unwrap_or(FULL_WEIGHT_TENTHS))
+        })
     }
 
-    /// Returns the weight that `mh` hashes with for a real server of weight 0. This is its weight before the drain, so
-    /// that no other client moves. If `listed_weight` is 0, uses the pool's highest weight.
-    pub(super) fn resting_weight(&self, listed_weight: u32) -> u32 {
-        self.scale_weight(
-            if listed_weight == 0 { self.max_listed_weight } else { listed_weight },
-            FULL_WEIGHT_TENTHS,
-        )
+    /// Returns the weight that `mh` hashes with, which is never 0. For a real server of weight 0 this is its weight
+    /// before the drain, so that no other client moves. If its listed weight is 0, uses the pool's highest weight.
+    pub(super) fn hashing_weight(&self, assessment: &Assessment<'_>) -> u32 {
+        let Assessment { real_server, suspicion, inputs, .. } = assessment;
+        let weight = self.ipvs_weight(suspicion.as_ref().map_or(real_server, |it| &it.unsuspected));
+        if weight > 0 {
+            return weight;
+        }
+        self.fitted.get(&real_server.socket_addr()).copied().unwrap_or_else(|| {
+            let listed = Some(inputs.listed_weight).filter(|it| *it > 0);
+            self.scale_weight(listed.unwrap_or(self.max_listed_weight), FULL_WEIGHT_TENTHS)
+        })
     }
 
     fn scale_weight(&self, weight: u32, tenths: u8) -> u32 {

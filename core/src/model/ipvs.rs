@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use super::Service;
+
 /// Global IPVS settings, identical on every director.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ipvs {
@@ -19,6 +21,15 @@ pub struct Ipvs {
     /// What directors with a NAT service forward. If `None`, [`State::ip_forward`](crate::state::State::ip_forward)
     /// decides.
     pub ip_forward: Option<IpForward>,
+}
+
+impl Ipvs {
+    /// Whether another director can take over the open connections of `service`.
+    #[must_use]
+    pub fn keeps_connections_of(&self, service: &Service) -> bool {
+        let is_hashed = self.connections.are_kept() && service.hashes_alike();
+        !service.source_nat && (self.sync.is_some() || is_hashed)
+    }
 }
 
 /// Idle connection timeouts in whole seconds, 1 s to 31 days. `None` keeps the kernel's value (900, 120 and 300 s).
@@ -101,10 +112,17 @@ pub enum Connections {
     /// Connections survive. With [`Ipvs::sync`] they are synchronized. Otherwise this relies on `sloppy_tcp` and a
     /// scheduler that picks the same real server on every director; the default is then `mh` with `mh-port`.
     Keep,
+    /// Like `Keep`, but only TCP services that are suited to hashing default to `mh`.
+    Auto,
 }
 
 impl Connections {
-    pub const ALL: [Self; 2] = [Self::Drop, Self::Keep];
+    pub const ALL: [Self; 3] = [Self::Auto, Self::Keep, Self::Drop];
+
+    #[must_use]
+    pub const fn are_kept(self) -> bool {
+        !matches!(self, Self::Drop)
+    }
 
     /// Returns the keyword used in the document.
     #[must_use]
@@ -112,6 +130,7 @@ impl Connections {
         match self {
             Self::Drop => "drop",
             Self::Keep => "keep",
+            Self::Auto => "auto",
         }
     }
 }
@@ -202,7 +221,7 @@ pub const SETTINGS: [Setting; 32] = [
     setting("schedule_icmp",             BOOL_RANGE,         0,    None,    "1 schedules ICMP packets that belong to no connection"),
     setting("secure_tcp",                MODE_RANGE,           0,    None,    "Flood defence with shorter TCP timeouts"),
     setting("sloppy_sctp",               BOOL_RANGE,         0,    None,    "as sloppy_tcp"),
-    setting("sloppy_tcp",                BOOL_RANGE,         0,    None,    "1 accepts mid-stream TCP connections, such as those begun on another director; `connections: keep` without `sync` sets it"),
+    setting("sloppy_tcp",                BOOL_RANGE,         0,    None,    "1 accepts mid-stream TCP connections, such as those begun on another director"),
     setting("snat_reroute",              BOOL_RANGE,         1,    None,    "1 reroutes NAT replies by their new source address"),
     setting("sync_period",               INT_RANGE,            50,   None,    "Packets after which a connection is synchronized again; the second number of sync_threshold"),
     setting("sync_persist_mode",         BOOL_RANGE,         0,    None,    "1 synchronizes only persistence templates"),

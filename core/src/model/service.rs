@@ -41,6 +41,9 @@ pub struct Service {
 }
 
 impl Service {
+    /// The largest pool that `mh` is the default for. Each real server then has at least ten of its 4,093 slots.
+    pub const MAX_HASHED_SERVERS: usize = 400;
+
     /// Whether the service is known to use UDP.
     #[must_use]
     pub const fn is_udp(&self) -> bool {
@@ -49,6 +52,24 @@ impl Service {
             Listen::Port { protocol: Protocol::Udp, .. }
                 | Listen::Mark { marking: Some(Marking { protocol: Protocol::Udp, .. }), .. }
         )
+    }
+
+    /// Whether the service is known to use TCP.
+    #[must_use]
+    pub const fn is_tcp(&self) -> bool {
+        matches!(
+            &self.listen,
+            Listen::Port { protocol: Protocol::Tcp, .. }
+                | Listen::Mark { marking: Some(Marking { protocol: Protocol::Tcp, .. }), .. }
+        )
+    }
+
+    /// Whether directors with equal tables pick the same real server for a connection, without connection sync. A
+    /// persistent client stays where its first connection went, which with `mh-port` depends on that connection's port.
+    #[must_use]
+    pub fn hashes_alike(&self) -> bool {
+        self.scheduler == Scheduler::Mh
+            && (self.persistence.timeout.is_zero() || !self.flags.contains(&SchedulerFlag::MhPort))
     }
 
     /// Creates a TCP service with default settings.

@@ -10,7 +10,7 @@ use lvsmesh_core::document::{self, Fault};
 use lvsmesh_core::document::{failover_set_faults, failover_set_warnings};
 use lvsmesh_core::kernel_target::connection_expiry_warnings;
 use lvsmesh_core::kernel_target::implied_sysctls;
-use lvsmesh_core::kernel_target::missing_role_warnings;
+use lvsmesh_core::kernel_target::{lost_persistence_warning, missing_role_warnings};
 use lvsmesh_core::model::{Document, DocumentDelta, Member};
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::State;
@@ -364,6 +364,7 @@ fn change_warnings(state: &State, document: &Document) -> Vec<String> {
     warnings.extend(connection_expiry_warnings(state.document(), active));
     warnings.extend(lvsmesh_core::doctor::full_forwarding_warning(state, active));
     warnings.extend(missing_role_warnings(state, document));
+    warnings.extend(lost_persistence_warning(state, document));
     warnings.extend(lost_standby_warnings(state, document));
     let (all_directors, voting) = all_and_voting_directors(state);
     warnings.extend(failover_set_warnings(

@@ -1,15 +1,17 @@
 //! Reads what the preview of some changes needs from the directors besides their status: listening sockets, open
-//! connections, and the tracked items of failover sets that they may not hold yet.
+//! connections, missing schedulers, and the tracked items of failover sets that they may not hold yet.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
 use futures_util::future::join_all;
 use lvsmesh_core::change::preview::{LiveDirectors, NeededDetails, OpenConnections, Usage};
+use lvsmesh_core::doctor::modules::{IPVS, Presence};
 use lvsmesh_core::failover::director_ranking::Programs;
 use lvsmesh_core::model::{Member, Protocol, SetName, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::ipvs::Ipvs;
+use lvsmesh_kernel::modules;
 use lvsmesh_kernel::socket_listing::listening;
 use lvsmesh_proto::internal::v1::{self as wire, PreviewDetailsRequest, PreviewDetailsResponse};
 use tokio::task::spawn_blocking;
@@ -31,19 +33,28 @@ pub(crate) async fn collect(
             listeners: needed.listeners && is_holder,
             connections: needed.connections && is_holder,
             tracked_sets: needed.tracked_sets.iter().map(ToString::to_string).collect(),
+            schedulers: needed.schedulers.iter().map(ToString::to_string).collect(),
         };
         if request != PreviewDetailsRequest::default() {
             queries.push(async move { Some((member.id, query(fleet, member, request).await?)) });
         }
     }
     for (id, response) in join_all(queries).await.into_iter().flatten() {
-        let PreviewDetailsResponse { tcp_listeners, udp_listeners, connections, tracked } =
-            response;
+        let PreviewDetailsResponse {
+            tcp_listeners,
+            udp_listeners,
+            connections,
+            tracked,
+            missing_schedulers,
+        } = response;
         for (set, failure) in tracked {
             let result = if failure.is_empty() { Programs::Pass } else { Programs::Fail(failure) };
             directors.tracked.insert((SetName::new(&set), id), result);
         }
-        let mut usage = Usage::default();
+        let mut usage = Usage {
+            missing_schedulers: missing_schedulers.into_iter().collect(),
+            ..Usage::default()
+        };
         for (protocol, sockets) in [(Protocol::Tcp, tcp_listeners), (Protocol::Udp, udp_listeners)]
         {
             usage
@@ -99,10 +110,25 @@ pub(crate) async fn read(
         let lists = spawn_blocking(move || (list(true), list(false))).await;
         (response.tcp_listeners, response.udp_listeners) = lists.unwrap_or_default();
     }
+    if !request.schedulers.is_empty() {
+        let missing = spawn_blocking(move || missing_schedulers(request.schedulers)).await;
+        response.missing_schedulers = missing.unwrap_or_default();
+    }
     if request.connections {
         response.connections = count_connections().await.unwrap_or_default();
     }
     response
+}
+
+/// A kernel without IPVS lacks no scheduler in particular, and is reported elsewhere.
+fn missing_schedulers(mut schedulers: Vec<String>) -> Vec<String> {
+    let module = |scheduler: &String| format!("{IPVS}_{scheduler}");
+    let presences = modules::presence(
+        schedulers.iter().map(module).chain([IPVS.to_owned()]).collect::<BTreeSet<_>>(),
+    );
+    let is_missing = |module: &str| presences.get(module) == Some(&Presence::Missing);
+    schedulers.retain(|it| is_missing(&module(it)) && !is_missing(IPVS));
+    schedulers
 }
 
 async fn count_connections() -> Option<HashMap<String, wire::OpenConnections>> {

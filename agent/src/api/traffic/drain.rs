@@ -10,7 +10,7 @@ use lvsmesh_core::document::dh_zero_weight_warning;
 use lvsmesh_core::kernel_target;
 use lvsmesh_core::kernel_target::UndrainOutlook;
 use lvsmesh_core::model::RealServer;
-use lvsmesh_core::model::{Connections, Member, Scheduler};
+use lvsmesh_core::model::{Member, Scheduler};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::Master;
 use lvsmesh_kernel::clock::unix_ms;
@@ -215,7 +215,7 @@ fn drain_warnings(
     drained: &BTreeSet<SocketAddr>,
 ) -> Vec<String> {
     let ipvs = &state.document().fleet.ipvs;
-    let relies_on_hashing = ipvs.connections == Connections::Keep && ipvs.sync.is_none();
+    let relies_on_hashing = ipvs.connections.are_kept() && ipvs.sync.is_none();
     let mut warnings = Vec::new();
     for view in kernel_target::explain(state)
         .iter()

@@ -1,6 +1,7 @@
 //! Tests for a director that is also a real server.
 
-use lvsmesh_core::model::{Pool, RealServer, Service, Vip};
+use lvsmesh_core::kernel_target::HANDOVER_TIME;
+use lvsmesh_core::model::{Connections, Pool, RealServer, SchedulerFlag, Service, Vip};
 
 use super::*;
 
@@ -54,6 +55,64 @@ async fn successor_adds_each_service_together_with_its_real_servers() {
     let table_actions = actions.iter().filter(|action| action.contains(":80"));
     let objects: Vec<&str> = table_actions.filter_map(|action| action.split(' ').nth(1)).collect();
     assert_eq!(objects, ["service", "real", "real"].repeat(2), "{actions:#?}");
+}
+
+fn hashed_document(last_octets: &[u8]) -> Document {
+    let mut document = reference_document();
+    document.fleet.ipvs.connections = Connections::Auto;
+    let real_servers = last_octets.iter().map(|last| RealServer::new(ip(*last), 80, 1));
+    document.pools = vec![Pool::new("web", real_servers.collect())];
+    document.services = vec![Service {
+        scheduler: Scheduler::Mh,
+        flags: [SchedulerFlag::MhPort].into(),
+        ..Service::new("web", "web", 80, "web")
+    }];
+    document
+}
+
+#[tokio::test]
+async fn successor_builds_a_hashed_service_in_the_holders_order_and_unseen_by_its_own_connections()
+{
+    let mut machine = Machine::new(LVS_2);
+    machine.fleet = TestFleet::with_document(hashed_document(&[7, 8, 9, 102]));
+    machine.run_round(Tenure::None).await;
+    let order = [8, 102, 9].map(|last| (ip(last), 80).into()).to_vec();
+    machine.runner.remember_order(&ReorderRequest {
+        service: web_service_key(),
+        order,
+        real_servers: vec![],
+    });
+    machine.take_executed_actions();
+    machine.run_round(Tenure::Preparing { epoch: 7 }).await;
+    let actions = machine.take_executed_actions();
+    let expected =
+        ["sloppy_tcp to 0", "add service", ".9:80", ".102:80", ".8:80", ".7:80", "sloppy_tcp to 1"];
+    assert_eq!(actions.len(), expected.len(), "{actions:#?}");
+    assert!(
+        actions.iter().zip(expected).all(|(action, part)| action.contains(part)),
+        "{actions:#?}"
+    );
+}
+
+#[tokio::test]
+async fn hashed_service_outlasts_the_tenure_by_the_handover_time_even_if_the_agent_stops() {
+    for stops in [false, true] {
+        let mut fixture = LoopFixture::start_with_document(LVS_2, hashed_document(&[3, 102]));
+        fixture.tenure.send_replace(HOLDING);
+        fixture.wait_for_report("it has the service", |it| !it.hashed.is_empty()).await;
+        let released_at = Instant::now();
+        fixture.tenure.send_replace(Tenure::None);
+        if stops {
+            fixture.shutdown.cancel();
+        }
+        let removed = async {
+            while !fixture.kernel.state().table.as_ref().unwrap().is_empty() {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        timeout(Duration::from_secs(30), removed).await.unwrap();
+        assert!(released_at.elapsed() >= HANDOVER_TIME, "stops: {stops}");
+    }
 }
 
 #[tokio::test]

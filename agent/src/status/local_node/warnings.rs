@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use lvsmesh_core::doctor::connection_tables::FULL_CONNTRACK_TABLE;
 use lvsmesh_core::failover::director_ranking::{Fitness, disconnected};
+use lvsmesh_core::kernel_target::outgrown_hash_warnings;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 
@@ -35,6 +36,7 @@ impl LocalNode {
         warnings.extend(self.clone_warnings(state));
         if snapshot.raft.leading {
             warnings.extend(self.joins.warnings(state, Instant::now()));
+            warnings.extend(outgrown_hash_warnings(state));
         }
         warnings.extend_from_slice(&self.config_differences);
         warnings.extend(self.certificate_expiry_warnings());

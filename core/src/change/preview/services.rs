@@ -7,7 +7,7 @@ use super::client_effects::{ClientEffect, Impact, LiveDirectors, by_name, summar
 use super::direct_routing::{NewServers, new_servers};
 use super::successions::Succession;
 use super::trying::PathFinding;
-use super::usage::{Capacity, displaced_programs};
+use super::usage::{Capacity, displaced_programs, missing_schedulers};
 use super::{Findings, ProjectedState};
 use crate::health::service_health::{Facts, Reason, Verdict};
 use crate::kernel_target::{ServiceView, explain};
@@ -98,6 +98,7 @@ pub(super) fn effects(
     }
     let is_down = |name: &str| at_best.get(name).is_some_and(|it| facts.verdict(it).is_outage());
     effects.extend(displaced_programs(state, next, directors, is_down));
+    effects.extend(missing_schedulers(state, next, directors));
     effects
 }
 

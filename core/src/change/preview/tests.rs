@@ -387,6 +387,19 @@ fn holder_with(usage: Usage) -> LiveDirectors {
 }
 
 #[test]
+fn scheduler_that_a_director_lacks_is_an_outage() {
+    let lacking =
+        holder_with(Usage { missing_schedulers: ["mh".to_owned()].into(), ..Usage::default() });
+    let hashing = |it: &mut Document| it.services[0].scheduler = Scheduler::Mh;
+    assert!(effects_of(&document(), &lacking, hashing)[0].contains("has no module ip_vs_mh"));
+    assert!(has_outage(&effects_of(&document(), &lacking, hashing)));
+    assert!(!has_outage(&effects_of(&document(), &directors(), hashing)));
+    let mut hashed = document();
+    hashing(&mut hashed);
+    assert_eq!(NeededDetails::of_change(&document(), &hashed).schedulers, ["mh"].into());
+}
+
+#[test]
 fn limit_below_the_open_connections_is_an_outage() {
     let with_connections = |active, inactive| {
         let connections = [("tcp 192.0.2.100:80".to_owned(), OpenConnections { active, inactive })];

@@ -19,6 +19,8 @@ pub struct Usage {
     pub listeners: BTreeSet<(Protocol, SocketAddr)>,
     /// By the text of the IPVS service's key.
     pub connections: BTreeMap<String, OpenConnections>,
+    /// The names of the new schedulers whose kernel modules the director lacks.
+    pub missing_schedulers: BTreeSet<String>,
 }
 
 /// The connections of all real servers of an IPVS service.
@@ -35,6 +37,8 @@ pub struct NeededDetails {
     pub connections: bool,
     /// The named sets that get other directors. A status has the tracked items only of the sets that it may hold now.
     pub tracked_sets: BTreeSet<SetName>,
+    /// The names of the schedulers that services get.
+    pub schedulers: BTreeSet<&'static str>,
 }
 
 impl NeededDetails {
@@ -55,8 +59,44 @@ impl NeededDetails {
             listeners: !new_ports(old, new).is_empty(),
             connections: has_limits && (old.services != new.services || old.pools != new.pools),
             tracked_sets: sets.cloned().collect(),
+            schedulers: rescheduled_services(old, new).map(|it| it.scheduler.name()).collect(),
         }
     }
+}
+
+/// Returns the services that are new, or get another scheduler.
+fn rescheduled_services<'a>(
+    old: &'a Document,
+    new: &'a Document,
+) -> impl Iterator<Item = &'a Service> {
+    let before = by_name(&old.services, |service| &service.name);
+    let is_changed =
+        move |it: &&Service| before.get(&it.name).is_none_or(|old| old.scheduler != it.scheduler);
+    new.services.iter().filter(is_changed)
+}
+
+/// Reports the services that a director could not forward, because its kernel lacks their scheduler.
+pub(super) fn missing_schedulers(
+    old: &State,
+    new: &State,
+    directors: &LiveDirectors,
+) -> Vec<ClientEffect> {
+    let effect = |service: &Service| {
+        let scheduler = service.scheduler.name();
+        let lacking =
+            directors.usage.iter().filter(|(_, it)| it.missing_schedulers.contains(scheduler));
+        let document = new.document();
+        let director = lacking.filter_map(|(id, _)| new.member(*id)).find(|director| {
+            document.set_of(service).is_none_or(|set| document.may_hold(set, director))
+        })?;
+        let description = format!(
+            "{} cannot forward service {}: its kernel has no module ip_vs_{scheduler}; install it, or set another \
+             `scheduler`",
+            director.name, service.name
+        );
+        Some(ClientEffect::new(Impact::Outage, description))
+    };
+    rescheduled_services(old.document(), new.document()).filter_map(effect).collect()
 }
 
 /// A single port that gets a service, on an address that is held already.

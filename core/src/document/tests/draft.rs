@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::document::feature_level::highest_need;
-use crate::model::{Attach, NewServers, NoQuorum};
+use crate::model::{Attach, Connections, NewServers, NoQuorum, Scheduler, SchedulerFlag};
 use crate::version::{LEVEL, OLDEST};
 
 fn file(changes: &[(&str, Value)]) -> Value {
@@ -118,6 +118,49 @@ fn sync_id_comes_from_the_name_of_the_fleet() {
     assert_eq!(id("blue", tree!({ interface: "eth0", id: 0 })), 0);
 }
 
+fn servers(count: u16) -> Value {
+    let server = |it: u16| {
+        let address = format!("10.0.{}.{}", it / 200, it % 200 + 1);
+        Value::Map(vec![("address".into(), address.into()), ("port".into(), tree!(80))])
+    };
+    Value::List((0..count).map(server).collect())
+}
+
+#[test]
+fn tcp_service_hashes_by_default_unless_that_would_harm() {
+    let default = in_new_fleet(&[("pools.0.real_servers", servers(400))]);
+    assert_eq!(default.fleet.ipvs.connections, Connections::Auto);
+    assert_eq!(default.services[0].scheduler, Scheduler::Mh);
+    assert_eq!(default.services[0].flags, [SchedulerFlag::MhPort].into());
+    let tunnel = in_new_fleet(&[("services.0.forwarding", "tunnel".into())]);
+    assert_eq!(tunnel.services[0].scheduler, Scheduler::Mh);
+
+    let limited = tree!([{ address: "10.0.0.1", port: 80, upper_threshold: 100 }]);
+    let translated = tree!([{ address: "10.0.0.1", port: 80, forwarding: "nat" }]);
+    for change in [
+        ("services.0.protocol", "udp".into()),
+        ("services.0.forwarding", "nat".into()),
+        ("services.0.persistence", "5m".into()),
+        ("services.0.flags", tree!(["flag-1"])),
+        ("pools.0.real_servers", limited),
+        ("pools.0.real_servers", translated),
+        ("pools.0.real_servers", servers(401)),
+        ("fleet.ipvs.sync", tree!({ interface: "eth0" })),
+        ("fleet.ipvs.connections", "drop".into()),
+    ] {
+        let path = change.0;
+        assert_eq!(in_new_fleet(&[change]).services[0].scheduler, Scheduler::Wlc, "{path}");
+    }
+    let old = Draft::read(&file(&[])).unwrap().for_fleet(&Document::default(), OLDEST);
+    assert_eq!(old.services[0].scheduler, Scheduler::Wlc);
+}
+
+#[test]
+fn growth_of_a_pool_keeps_the_scheduler() {
+    let grown = Draft::read(&file(&[("pools.0.real_servers", servers(401))])).unwrap();
+    assert_eq!(grown.for_fleet(&in_new_fleet(&[]), LEVEL).services[0].scheduler, Scheduler::Mh);
+}
+
 /// Removes these keys at every level, except `attach: routed`.
 fn remove_keys(tree: &mut Value, keys: &[&str]) {
     if let Value::List(items) = tree {
@@ -144,6 +187,7 @@ proptest! {
     fn defaults_make_no_document_invalid(document in arbitrary::document()) {
         let mut tree = encode(&document);
         remove_keys(&mut tree, &["no_quorum", "new_servers", "attach", "keep_prefix", "id"]);
+        remove_keys(&mut tree, &["connections", "scheduler", "flags"]);
         if decode(&tree).is_ok() {
             let draft = Draft::read(&tree).unwrap();
             prop_assert_eq!(faults(&draft.for_new_fleet()), vec![]);

@@ -2,7 +2,7 @@
 
 use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document::{self, Draft, Value};
-use lvsmesh_core::model::{Document, NoQuorum};
+use lvsmesh_core::model::{Connections, Document, NoQuorum};
 use lvsmesh_core::version::Feature;
 use lvsmesh_proto::v1;
 
@@ -179,6 +179,9 @@ fn first_document(fleet: String, cluster_version: u32) -> Document {
     let mut document = Document::default();
     if cluster_version >= Feature::ADAPTIVE_QUORUM.level() {
         document.fleet.no_quorum = NoQuorum::Adaptive;
+    }
+    if cluster_version >= Feature::KEPT_CONNECTIONS.level() {
+        document.fleet.ipvs.connections = Connections::Auto;
     }
     document.fleet.name = fleet;
     document

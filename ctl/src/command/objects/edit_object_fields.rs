@@ -5,7 +5,7 @@ use std::path::Path;
 use lvsmesh_common::text::{self, Text};
 use lvsmesh_core::document::secrets::redact_revision_message;
 use lvsmesh_core::document::{self, Draft, NO_CHECK, Value};
-use lvsmesh_core::model::{Document, tiers};
+use lvsmesh_core::model::{Document, Scheduler, Service, tiers};
 
 use crate::command::changes::conflict_backoff::ConflictBackoff;
 use crate::command::changes::get::{fetch_revision_to_change, object_name};
@@ -271,6 +271,12 @@ fn set_object_fields(
         let index = find_object_index(objects, kind, name)?;
         for key in settings.iter().flat_map(Setting::outdated_keys) {
             Setting::clearing(key).apply_to(&mut objects[index])?;
+        }
+        // The flags of `mh` are present even if the operator has never set them, and are invalid with other schedulers.
+        let ends_mh = |it: &Setting| it.is_for("scheduler") && it.value() != Some(&"mh".into());
+        let has_mh = |it: &Service| it.name == name && it.scheduler == Scheduler::Mh;
+        if settings.iter().any(ends_mh) && document.services.iter().any(has_mh) {
+            Setting::clearing("flags").apply_to(&mut objects[index])?;
         }
         let is_routed = kind == VIP && document.routed().any(|vip| vip.name == name);
         for setting in settings {

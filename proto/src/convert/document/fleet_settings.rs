@@ -59,6 +59,7 @@ impl From<&Ipvs> for v1::Ipvs {
         let connections = match connections {
             Connections::Drop => v1::Connections::Drop,
             Connections::Keep => v1::Connections::Keep,
+            Connections::Auto => v1::Connections::Auto,
         };
         let ip_forward = match ip_forward {
             None => v1::IpForward::Unspecified,
