@@ -7,6 +7,7 @@
 //! A view and a controller cover one failover set: see [`FleetView::of_set`].
 
 mod claim_progress;
+pub mod connection_loss;
 mod controller;
 mod controllers;
 pub mod director_ranking;

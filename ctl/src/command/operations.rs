@@ -1,5 +1,6 @@
 //! Commands that move traffic or change the membership.
 
+mod connection_loss;
 pub(crate) mod drain;
 pub(crate) mod failover;
 pub(crate) mod node;

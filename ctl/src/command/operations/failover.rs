@@ -1,7 +1,9 @@
 //! `lvsctl failover`.
 
+use lvsmesh_core::model::SetName;
 use lvsmesh_proto::v1;
 
+use super::connection_loss;
 use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
@@ -50,8 +52,11 @@ impl Failover {
                 control.failover(request).await
             })
             .await?;
-        format_output(options.format(), &response, || render_result(&response))
-            .map(Outcome::success)
+        let v1::FailoverResponse { from, to, failover_set, .. } = &response;
+        let moved = (!from.is_empty() && from != to).then(|| SetName::new(failover_set));
+        let warnings = connection_loss::warnings(&client, &moved.into_iter().collect(), from, &[to]).await;
+        let text = format_output(options.format(), &response, || render_result(&response))?;
+        Ok(Outcome::success(text).with_warnings(&warnings))
     }
 }
 

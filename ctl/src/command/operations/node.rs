@@ -127,9 +127,15 @@ async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<O
         "" => format!("{name} can be stopped\n"),
         reason => format!("{name} cannot be stopped without an outage: {reason}\n"),
     })?;
-    let warnings = Vec::from_iter(
-        Some(node.stop_warning.clone()).filter(|it| !it.is_empty() && reason.is_empty()),
-    );
+    let mut warnings = Vec::new();
+    if reason.is_empty() {
+        warnings.extend(Some(node.stop_warning.clone()).filter(|it| !it.is_empty()));
+        let held = status.vips.iter().filter(|vip| vip.holder == name);
+        let sets = held.map(|vip| SetName::new(&vip.failover_set)).collect();
+        let standbys = status.nodes.iter().filter(|it| it.eligible && it.name != name);
+        let standbys: Vec<&str> = standbys.map(|it| it.name.as_str()).collect();
+        warnings.extend(connection_loss::warnings(client, &sets, name, &standbys).await);
+    }
     Ok(Outcome::success(text).with_warnings(&warnings).with_exit_code(if reason.is_empty() {
         Exit::Success
     } else {
