@@ -16,7 +16,7 @@ const SERIALIZED_MESSAGES: &str = "\
     IpvsDaemon IpvsDestination IpvsService IpvsStatistics KernelWeight ListCertificatesResponse \
     ListIpvsConnectionsResponse ListIpvsResponse NodeCertificate NodeStatus NodeVersion OpenPageResponse Operator \
     OverrideStatus PlanResponse PlannedNode PlannedOperation PoolStatus RealServerStatus RealServerTraffic Reason \
-    TryReport \
+    TryReport RemovedServers \
     RemoveNodeResponse ProbeServiceResponse ProbedHop ProbedPath RestoreIpvsResponse Revision RotateAuthorityResponse \
     Rotation RoutedStatus ServiceStatus ServiceTraffic SetOverrideResponse SorryStatus Stall StatusResponse Summary \
     Token TraceResponse TraceStep TracedNode TrackedItem Traffic Trial VipStatus WhoAmIResponse PoolServer \
@@ -48,7 +48,7 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
     (
         r#"skip_serializing_if = "Vec::is_empty""#,
         "FailoverResponse.unmoved_vips GetUpgradeResponse.warnings RemoveNodeResponse.still_announced \
-        VipStatus.unserved_addresses \
+        VipStatus.unserved_addresses ApplyResponse.draining PlanResponse.draining \
         VipStatus.reasons PlannedNode.held_sets PoolStatus.servers ExamineResponse.notes NodeStatus.found",
     ),
     (

@@ -16,6 +16,7 @@ mod nacos;
 pub(crate) mod push_queue;
 mod push_source;
 mod real_server_connections;
+pub(crate) mod removals;
 mod source;
 #[cfg(test)]
 mod tests;

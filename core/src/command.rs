@@ -7,6 +7,7 @@ mod drain;
 mod dynamic_weight;
 mod merge;
 mod overrides;
+mod removal;
 mod route_report;
 mod slow_start;
 
@@ -20,6 +21,7 @@ pub use drain::{Drain, Place};
 pub use dynamic_weight::DynamicWeight;
 pub use merge::{LocalChange, Merge};
 pub use overrides::{Override, Verdict};
+pub use removal::{RemovalDrain, RemovalId};
 pub use route_report::{Announcement, Export, Route, RouteReport};
 pub(crate) use slow_start::FULL_WEIGHT_TENTHS;
 pub use slow_start::SlowStartStep;
@@ -36,7 +38,7 @@ use crate::pki::operators::{MAX_OPERATORS, Operator};
 /// The payload of a log entry. Applying it is total and deterministic; see [`crate::state::State::apply`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Replace the desired state.
+    /// Replace the desired state. The real servers that this removes do not drain.
     Apply(Apply),
     /// Change the desired state by a delta.
     Amend(Amend),
@@ -72,6 +74,8 @@ pub enum Command {
     DynamicWeights(Vec<DynamicWeight>),
     /// Record a new result or status of a discovery source.
     Discovered(Discovered),
+    /// End the drains of removed real servers, which then leave their pools.
+    EndRemovals(Vec<RemovalId>),
     /// Drain or undrain real servers.
     Drain {
         places: Vec<Place>,
@@ -185,6 +189,7 @@ pub struct Amend {
     pub amendment: DocumentDelta,
     /// The targets whose drains and overrides end with the change: see [`crate::state::State::places_cleared_by`].
     pub cleared: Vec<Place>,
+    pub drain: RemovalDrain,
     /// Who made the change; see [`Apply::author`].
     pub author: String,
     /// The author's reason for the change; may be empty.

@@ -3,6 +3,7 @@
 //! A source that fails, stops responding or returns nothing never empties a serving pool. To empty one, the operator
 //! removes the pool from the document.
 
+mod drains;
 mod file_sd;
 mod instances;
 mod maintenance;
@@ -18,10 +19,11 @@ use std::net::IpAddr;
 use crate::command::{Discovered, SourceStatus};
 use crate::model::{Document, RealServer};
 
+pub use drains::{RemovalTimers, unlisted_reason};
 pub use file_sd::{GroupKey, TargetList, is_target, is_weight_label};
 pub use file_sd::{Targets, targets};
 pub use instances::{InstanceHealth, Instances};
-pub use maintenance::{drain_for_maintenance, unlisted_reason};
+pub use maintenance::drain_for_maintenance;
 pub use partial_answers::RecentAnswers;
 pub use safeguards::Safeguards;
 pub use warnings::Warnings;

@@ -28,6 +28,7 @@ mod pending_change;
 mod pool_quorum_hysteresis;
 mod queries;
 mod readiness_reports;
+mod removals;
 mod removed_nodes;
 mod replay_rules;
 mod reported_addresses;
@@ -60,6 +61,8 @@ pub use local_journal::{Journal, Pending, is_drain_or_override};
 pub use pending_change::PendingChange;
 use pool_quorum_hysteresis::PoolsBelowQuorum;
 pub use readiness_reports::ReadinessReports;
+use removals::DrainingPools;
+pub use removals::Removal;
 use removed_nodes::RemovedAddresses;
 pub use replay_rules::{FIRST_VERSION, IMPLIED_VERSION, Rules};
 pub use route_reports::{RecordedRoute, Routes};
@@ -69,7 +72,7 @@ pub use snapshot_error::Inconsistent;
 
 use crate::command::{
     Amend, Apply, Candidate, Discovered, DynamicWeight, HealthChange, Outcome, Place, Readiness,
-    Rejection, RevisionSummary,
+    Rejection, RemovalDrain, RevisionSummary,
 };
 use crate::document::stored_changes;
 use crate::events::{Event, Kind};
@@ -119,6 +122,8 @@ pub struct State {
     dynamic_weights: DynamicWeights,
     /// Latest discovery result of each pool that has a discovery source.
     discovered: BTreeMap<String, Discovered>,
+    /// The real servers that drain after their removal from a list.
+    draining_pools: DrainingPools,
     /// Addresses of removed nodes that are still listed in a pool.
     removed_addresses: RemovedAddresses,
     drains_and_overrides: DrainsAndOverrides,
@@ -171,6 +176,7 @@ impl Default for State {
             slow_starts: SlowStarts::default(),
             dynamic_weights: DynamicWeights::default(),
             discovered: BTreeMap::new(),
+            draining_pools: DrainingPools::default(),
             removed_addresses: RemovedAddresses::default(),
             drains_and_overrides: DrainsAndOverrides::default(),
             pools_below_quorum: PoolsBelowQuorum::default(),
@@ -305,11 +311,11 @@ impl State {
         self.discovered.get(pool)
     }
 
-    /// Returns a pool's listed or discovered real servers, regardless of their health.
+    /// Returns a pool's listed or discovered real servers, regardless of their health, and the removed ones that drain.
     #[must_use]
     pub fn real_servers<'a>(&'a self, pool: &'a Pool) -> &'a [RealServer] {
         match &pool.source {
-            PoolSource::Listed(listed) => listed,
+            PoolSource::Listed(listed) => self.with_draining_servers(&pool.name, listed),
             PoolSource::Discovery(_) => {
                 self.discovered(&pool.name).map_or(&[], |discovered| &discovered.real_servers)
             }
@@ -322,7 +328,11 @@ impl State {
         self.removed_addresses.0.contains(&address)
     }
 
-    fn replace_document(&mut self, apply: Apply) -> Result<Outcome, Rejection> {
+    fn replace_document(
+        &mut self,
+        apply: Apply,
+        drain: RemovalDrain,
+    ) -> Result<Outcome, Rejection> {
         let actual = self.revision();
         if apply.document.fleet.name != self.fleet_name {
             let given = apply.document.fleet.name;
@@ -349,10 +359,13 @@ impl State {
         let unprobed =
             self.find_unprobed(document.pools.iter().map(|it| (it, self.real_servers(it))));
         let before = Arc::clone(self.document());
+        let removals =
+            self.removals_after(document.without_trials().as_ref().unwrap_or(&document), drain);
         self.history.push(summary, document);
         self.document_diff = DocumentDiff::between(&before, self.document());
         self.prune_discovery_results(&before);
         self.seed_discovery_from_static_servers(&before);
+        self.set_removals(removals);
         self.prune_health();
         self.mark_unprobed(unprobed);
         self.prune_removed_addresses();
@@ -365,18 +378,13 @@ impl State {
     /// Applies a delta to the current document and stores the result with [`Self::replace_document`].
     fn apply_document_delta(&mut self, amend: Amend) -> Result<Outcome, Rejection> {
         self.raise_cluster_version(IMPLIED_VERSION);
-        let Amend { base, amendment, cleared, author, message, unix_ms } = amend;
+        let Amend { base, amendment, cleared, drain, author, message, unix_ms } = amend;
         let document = (base == self.revision())
             .then(|| amendment.apply_to(self.declared_document()))
             .flatten();
         let document = document.ok_or_else(|| self.stale_rejection(base))?;
-        let outcome = self.replace_document(Apply {
-            document,
-            expected_revision: Some(base),
-            author,
-            message,
-            unix_ms,
-        })?;
+        let apply = Apply { document, expected_revision: Some(base), author, message, unix_ms };
+        let outcome = self.replace_document(apply, drain)?;
         if !cleared.is_empty() {
             self.update_drains_and_overrides(&cleared, |drains_and_overrides, events| {
                 drains_and_overrides.remove_exactly(&cleared, events);
@@ -452,17 +460,12 @@ impl State {
 
     /// Forgets removed nodes' addresses that are no longer in any pool or that belong to a member again.
     fn prune_removed_addresses(&mut self) {
-        let document = Arc::clone(self.document());
-        let pools = document.pools.iter().flat_map(|pool| match &pool.source {
-            PoolSource::Listed(listed) => listed.as_slice(),
-            PoolSource::Discovery(_) => self
-                .discovered
-                .get(&pool.name)
-                .map_or(&[][..], |discovered| &discovered.real_servers),
-        });
+        let mut removed = std::mem::take(&mut self.removed_addresses);
+        let pools = self.document().pools.iter().flat_map(|pool| self.real_servers(pool));
         let registered = self.members.values().flat_map(|member| &member.addresses);
         let of_members = registered.chain(self.reported_addresses.values().flatten());
-        self.removed_addresses.prune(pools.map(|real_server| real_server.address), of_members);
+        removed.prune(pools.map(|real_server| real_server.address), of_members);
+        self.removed_addresses = removed;
     }
 
     /// Drops health results, suspects, slow starts and dynamic weights that no longer apply to any real server.
@@ -598,7 +601,8 @@ impl State {
     /// Returns a pool's total weight after health checks, drains, overrides and node removals.
     fn available_weight(&self, pool: &Pool) -> u64 {
         let is_up = |real: &&RealServer| !self.has_left(real.address) && self.is_up(pool, real);
-        let available = self.real_servers(pool).iter().filter(is_up);
+        let is_listed = |real: &&RealServer| self.removal(&pool.name, real.socket_addr()).is_none();
+        let available = self.real_servers(pool).iter().filter(is_up).filter(is_listed);
         let reweighted =
             available.map(|listed| self.dynamic_weights.with_dynamic_weight(&pool.name, listed));
         reweighted

@@ -45,8 +45,10 @@ impl Feature {
         Self::new(11, "TCP connections that survive a failover by default");
     pub const VOTE_SWAP: Self = Self::new(11, "`lvsctl node down` with more than two voters");
     pub const SHARED_POOLS: Self = Self::new(11, "one pool for services on several ports");
+    pub const REMOVAL_DRAIN: Self =
+        Self::new(11, "removed real servers that keep their connections while they drain");
 
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::NARROW_FORWARDING,
         Self::VIEWER_BY_DEFAULT,
         Self::CHECKED_NEW_SERVERS,
@@ -56,6 +58,7 @@ impl Feature {
         Self::KEPT_CONNECTIONS,
         Self::VOTE_SWAP,
         Self::SHARED_POOLS,
+        Self::REMOVAL_DRAIN,
     ];
 
     /// # Panics

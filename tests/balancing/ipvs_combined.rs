@@ -243,11 +243,11 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
             }
             Operation::Rollback => {
                 let before = self.ctl.run(&["get"]).expect_success();
-                let flags = ["--drain", "3s", "--confirm-within", "5s"];
+                let flags = ["--drain", "3s", "--confirm-within", "8s"];
                 let _applied = self.ctl.apply(&self.document(&[RS_1], 9), &flags).expect_success();
                 let without_comments =
                     |text: &str| text.lines().filter(|it| !it.starts_with('#')).collect::<String>();
-                eventually("both revisions are rolled back", TIMEOUT, || {
+                eventually("the change is rolled back", TIMEOUT, || {
                     (without_comments(&self.ctl.run(&["get"]).out) == without_comments(&before))
                         .then_some(())
                 });

@@ -26,7 +26,6 @@ mod ipvs_managers;
 mod ipvs_manual;
 mod ipvs_modes;
 mod ipvs_pair_discovery;
-mod ipvs_parallel_drains;
 mod ipvs_paths;
 mod ipvs_plans;
 mod ipvs_readme;

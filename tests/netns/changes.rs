@@ -11,6 +11,7 @@ mod lagging_director;
 mod member_addresses;
 mod parallel_edits;
 mod plans;
+mod removals;
 mod restart;
 mod safe_changes;
 mod schema;

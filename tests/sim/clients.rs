@@ -134,6 +134,7 @@ impl Clients {
             base: state.revision(),
             amendment,
             cleared: Vec::new(),
+            drain: lvsmesh_core::command::RemovalDrain::Default,
             author,
             message,
             unix_ms: 0,

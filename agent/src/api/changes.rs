@@ -10,6 +10,7 @@ pub(crate) mod live_directors;
 pub(crate) mod pending_change;
 pub(crate) mod plan;
 pub(crate) mod preview_details;
+mod removal_drain;
 pub(crate) mod removed_set_check;
 pub(crate) mod simulate;
 pub(crate) mod try_change;

@@ -555,6 +555,7 @@ impl<'a> Wiring<'a> {
         spawn.spawn_task("membership check", removal_detection::run(membership_check, stop()));
         spawn
             .spawn_task("commit of local changes", local_journal_commit::run(self.fleet(), stop()));
+        spawn.spawn_task("removed real servers", discovery::removals::run(self.fleet(), stop()));
         spawn.spawn_task(
             "override expiry",
             override_expiry::run(served_state.clone(), name.clone(), stop()),

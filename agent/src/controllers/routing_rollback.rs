@@ -105,7 +105,11 @@ pub(crate) async fn handle_revert_report(
         .map(|member| member.name.clone())
         .unwrap_or_default();
     let reason = format!("it was not confirmed in time, and {name} reverted its routes and rules");
-    let decision = CountdownAction::Back(reason).into_update(format!("node/{name}"), unix_ms());
+    let decision = CountdownAction::Back(reason).into_update(
+        &fleet.applied_state(),
+        format!("node/{name}"),
+        unix_ms(),
+    );
     fleet
         .leader
         .propose(Command::Confirmation { revision: request.revision, update: decision })

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
-use std::iter::successors;
 use std::net::SocketAddr;
 
 use futures_util::future::join_all;
 use lvsmesh_core::command::{Announcement, Route};
 use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_core::kernel_target::service_keys;
-use lvsmesh_core::model::{Document, NodeId, Protocol, SetName};
+use lvsmesh_core::model::{Document, NodeId, PoolIndex, Protocol, Service, SetName};
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_kernel::KernelError;
+use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_proto::v1;
 use tokio::time::timeout;
@@ -23,55 +23,76 @@ use crate::fleet::sets::held_sets::groups_by_ipvs_service;
 use crate::lease::Tenure;
 
 pub(super) trait ConnectionTracker: Clone + Send + Sync + 'static {
-    /// Returns all real servers that have connections, or `None` if that cannot be determined now for `pool`.
+    /// Returns the real servers with connections in the services of `pool`, or `None` if that cannot be determined now.
     fn real_servers_in_use(
         &self,
         pool: &str,
     ) -> impl Future<Output = Option<BTreeSet<SocketAddr>>> + Send;
 }
 
-/// Reads the local IPVS table, and those of the directors that forward routed groups or hold other failover sets. The
-/// result is unknown while this node does not hold the default set, or a set that uses the pool has no holder.
 impl ConnectionTracker for FleetHandle {
     async fn real_servers_in_use(&self, pool: &str) -> Option<BTreeSet<SocketAddr>> {
-        let is_holder = matches!(*self.lease.tenure.borrow(), Tenure::Holding { .. });
-        let listing = match Ipvs::open().await {
-            Ok(mut ipvs) if is_holder => ipvs.list().await.ok()?,
-            // Without IPVS support, a fleet has no holder and no connections.
-            Err(KernelError::IpvsMissing) if self.find_holder().await.is_none() => {
-                return Some(BTreeSet::new());
-            }
-            Ok(_) | Err(_) => return None,
-        };
-        let mut remote = routed_services_by_director(self)?;
-        let elsewhere = named_set_services_by_holder(self, pool).await?;
-        // This node's entries for those are stale, or copies.
-        let counters = listing
-            .counters
-            .into_iter()
-            .filter(|((service, _), _)| !elsewhere.values().any(|keys| keys.contains(service)));
-        let used = counters.filter(|((service, _), counters)| {
-            // The kernel counts all UDP connections as inactive. Inactive TCP connections are closing.
-            let is_udp = matches!(service, ServiceKey::Address { protocol: Protocol::Udp, .. });
-            counters.active > 0 || (is_udp && counters.inactive > 0)
-        });
-        let mut used: BTreeSet<SocketAddr> =
-            used.flat_map(|((service, server), _)| service.listed_as(server)).collect();
-        for (holder, keys) in elsewhere {
-            remote.entry(holder).or_default().extend(keys);
+        if self.serving.state().pools_with_uncounted_connections(unix_ms()).contains(pool) {
+            return None;
         }
-        used.extend(servers_in_use_on_other_directors(self, &remote).await?);
-        Some(used)
+        servers_in_use(self, &BTreeSet::from([pool])).await
     }
+}
+
+/// Returns the real servers with connections in the services that use `pools`.
+///
+/// Reads the local IPVS table, and those of the directors that forward routed groups or hold other failover sets. The
+/// result is unknown while this node does not hold the default set, or a set that uses one of the pools has no holder.
+pub(super) async fn servers_in_use(
+    fleet: &FleetHandle,
+    pools: &BTreeSet<&str>,
+) -> Option<BTreeSet<SocketAddr>> {
+    let is_holder = matches!(*fleet.lease.tenure.borrow(), Tenure::Holding { .. });
+    let listing = match Ipvs::open().await {
+        Ok(mut ipvs) if is_holder => ipvs.list().await.ok()?,
+        // Without IPVS support, a fleet has no holder and no connections.
+        Err(KernelError::IpvsMissing) if fleet.find_holder().await.is_none() => {
+            return Some(BTreeSet::new());
+        }
+        Ok(_) | Err(_) => return None,
+    };
+    let state = fleet.applied_state();
+    let document = state.document();
+    let wanted: BTreeSet<ServiceKey> = services_using(document, pools)
+        .into_iter()
+        .filter_map(|service| Some(service_keys(service, document.vip(&service.vip)?)))
+        .flatten()
+        .collect();
+    let mut remote = routed_services_by_director(fleet)?;
+    let elsewhere = named_set_services_by_holder(fleet, pools).await?;
+    // This node's entries for those are stale, or copies.
+    let counters = listing.counters.into_iter().filter(|((service, _), _)| {
+        wanted.contains(service) && !elsewhere.values().any(|keys| keys.contains(service))
+    });
+    let used = counters.filter(|((service, _), counters)| {
+        // The kernel counts all UDP connections as inactive. Inactive TCP connections are closing.
+        let is_udp = matches!(service, ServiceKey::Address { protocol: Protocol::Udp, .. });
+        counters.active > 0 || (is_udp && counters.inactive > 0)
+    });
+    let mut used: BTreeSet<SocketAddr> = used.map(|((_, server), _)| server).collect();
+    for (holder, keys) in elsewhere {
+        remote.entry(holder).or_default().extend(keys);
+    }
+    remote.retain(|_, keys| {
+        keys.retain(|key| wanted.contains(key));
+        !keys.is_empty()
+    });
+    used.extend(servers_in_use_on_other_directors(fleet, &remote).await?);
+    Some(used)
 }
 
 /// The IPVS services that each other director forwards.
 type ServicesByDirector = BTreeMap<NodeId, BTreeSet<ServiceKey>>;
 
-/// Returns the services of the named sets that other directors hold, or `None` if a set that uses `pool` has no holder.
+/// Returns the services of the named sets that other directors hold, or `None` if one with `pools` has no holder.
 async fn named_set_services_by_holder(
     fleet: &FleetHandle,
-    pool: &str,
+    pools: &BTreeSet<&str>,
 ) -> Option<ServicesByDirector> {
     let (state, held) = (fleet.applied_state(), fleet.held_sets());
     let mut groups = groups_by_ipvs_service(state.document());
@@ -81,7 +102,7 @@ async fn named_set_services_by_holder(
         return Some(services);
     }
     let responses = fleet.query_directors().await;
-    let needed = sets_using_pool(state.document(), pool);
+    let needed = sets_using(state.document(), pools);
     for (key, vip) in groups {
         if let Some((holder, _)) = reported_set_holder(&responses, &vip.failover_set) {
             services.entry(holder).or_default().insert(key);
@@ -92,12 +113,16 @@ async fn named_set_services_by_holder(
     Some(services)
 }
 
-/// Returns the failover sets with a service that uses `pool`, as its own pool or as a sorry pool.
-fn sets_using_pool(document: &Document, pool: &str) -> BTreeSet<SetName> {
-    let users = document.services.iter().filter(|service| {
-        let tiers = successors(document.pool(&service.pool), |it| document.pool(it.sorry_pool()?));
-        tiers.take(document.pools.len()).any(|it| it.name == pool)
-    });
+/// Returns the services that use one of `pools`, as their own pool or as a sorry pool.
+fn services_using<'a>(document: &'a Document, pools: &BTreeSet<&str>) -> Vec<&'a Service> {
+    let index = PoolIndex::new(document);
+    let is_user = |it: &&Service| index.tiers(it).any(|pool| pools.contains(pool.name.as_str()));
+    document.services.iter().filter(is_user).collect()
+}
+
+/// Returns the failover sets of those services.
+fn sets_using(document: &Document, pools: &BTreeSet<&str>) -> BTreeSet<SetName> {
+    let users = services_using(document, pools).into_iter();
     let groups: BTreeSet<&String> = users.map(|service| &service.vip).collect();
     let held = document.held().filter(|vip| groups.contains(&vip.name));
     held.map(|vip| vip.failover_set.clone()).collect()
@@ -184,10 +209,10 @@ mod tests {
     #[test]
     fn pool_needs_the_holders_of_only_the_sets_that_use_it() {
         let mut document = document_with_named_set();
-        assert_eq!(sets_using_pool(&document, "web"), BTreeSet::from([SetName::DEFAULT]));
+        assert_eq!(sets_using(&document, &["web"].into()), BTreeSet::from([SetName::DEFAULT]));
         let sorry = Sorry { pool: Some("web".to_owned()), quorum: 1, hysteresis: 0 };
         document.pools.last_mut().unwrap().sorry = Some(sorry);
         let both = BTreeSet::from([SetName::DEFAULT, SetName::new("db")]);
-        assert_eq!(sets_using_pool(&document, "web"), both);
+        assert_eq!(sets_using(&document, &["web"].into()), both);
     }
 }

@@ -32,6 +32,7 @@ pub(super) fn command_name(command: &Command) -> &'static str {
         Command::Finalize { .. } => "finalize-upgrade",
         Command::SetFleetId(_) => "fleet-id",
         Command::Adapt(_) => "quorum-policy",
+        Command::EndRemovals(_) => "end-removals",
         Command::SetDown { .. } => "node-down",
         Command::Merge(_) => "merge",
     }

@@ -29,13 +29,17 @@ pub(super) fn statuses(state: &State, has_leader: bool, has_holder: bool) -> Vec
             _ if matches!(pool.source, PoolSource::Listed(_)) => ("", ""),
             _ => (SyncState::Lost.name(), "no response from the discovery source yet"),
         };
+        let draining = match discovered {
+            Some(discovered) => discovered.unlisted.len(),
+            None => state.removals().filter(|removal| removal.pool == pool.name).count(),
+        };
         v1::PoolStatus {
             name: pool.name.clone(),
             source: source.to_owned(),
             state: sync_state.to_owned(),
             reason: reason.to_owned(),
             real_servers: count(state.real_servers(pool).len()),
-            draining: discovered.map(|it| count(it.unlisted.len())).filter(|it| *it > 0),
+            draining: Some(count(draining)).filter(|it| *it > 0),
             servers: Vec::new(),
         }
     };
@@ -67,23 +71,22 @@ pub(super) fn add_servers(
 fn server(state: &State, pool: &Pool, server: &RealServer) -> v1::PoolServer {
     let address = server.socket_addr();
     let forced = state.overridden(server).filter(|it| !matches!(it.verdict, Verdict::Weight(_)));
-    let (label, reason) =
-        if state.discovered(&pool.name).is_some_and(|it| it.unlisted.contains(&address)) {
-            ("draining", unlisted_reason(pool).to_owned())
-        } else if let Some((_, drain)) = state.drained(server, None) {
-            ("drained", drain.to_string())
-        } else if let Some(forced) = forced {
-            (if forced.verdict == Verdict::Up { "up" } else { "down" }, forced.to_string())
-        } else if let Some(fault) = state.fault(&pool.name, address) {
-            ("down", fault.to_string())
-        } else if let Some(cause) = state.suspicion(&pool.name, address) {
-            ("suspect", cause.to_owned())
-        } else {
-            (
-                if pool.checks.iter().any(|it| it.is_for(address)) { "up" } else { "unchecked" },
-                String::new(),
-            )
-        };
+    let (label, reason) = if let Some(reason) = unlisted_reason(state, pool, address) {
+        ("draining", reason)
+    } else if let Some((_, drain)) = state.drained(server, None) {
+        ("drained", drain.to_string())
+    } else if let Some(forced) = forced {
+        (if forced.verdict == Verdict::Up { "up" } else { "down" }, forced.to_string())
+    } else if let Some(fault) = state.fault(&pool.name, address) {
+        ("down", fault.to_string())
+    } else if let Some(cause) = state.suspicion(&pool.name, address) {
+        ("suspect", cause.to_owned())
+    } else {
+        (
+            if pool.checks.iter().any(|it| it.is_for(address)) { "up" } else { "unchecked" },
+            String::new(),
+        )
+    };
     v1::PoolServer {
         address: address.to_string(),
         weight: server.weight,

@@ -58,8 +58,7 @@ fn apply_request(weight: u32, expected_revision: Option<u64>) -> ApplyRequest {
         expected_revision,
         message: format!("weight {weight}"),
         unverified_author: "ada@desk".into(),
-        dry_run: false,
-        request_id: String::new(),
+        ..ApplyRequest::default()
     }
 }
 

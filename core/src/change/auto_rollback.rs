@@ -88,10 +88,15 @@ pub enum CountdownAction {
 impl CountdownAction {
     /// Converts the action to its log representation. `author` and `unix_ms` are recorded for a rollback.
     #[must_use]
-    pub fn into_update(self, author: String, unix_ms: u64) -> ConfirmationUpdate {
+    pub fn into_update(self, state: &State, author: String, unix_ms: u64) -> ConfirmationUpdate {
         match self {
             Self::Say(left_ms) => ConfirmationUpdate::Left(left_ms),
-            Self::Back(reason) => ConfirmationUpdate::TakenBack { author, why: reason, unix_ms },
+            Self::Back(why) => ConfirmationUpdate::TakenBack {
+                author,
+                why,
+                unix_ms,
+                drain: state.removal_drain(None),
+            },
         }
     }
 }

@@ -19,5 +19,6 @@ pub enum ConfirmationUpdate {
         why: String,
         /// Time of the rollback in Unix milliseconds.
         unix_ms: u64,
+        drain: super::RemovalDrain,
     },
 }

@@ -43,13 +43,3 @@ fn can_drain(document: &Document, pool: &Pool) -> bool {
     !pool.guard.drain.is_zero()
         && !undrainable.any(|service| document.tiers(service).any(|tier| tier.name == pool.name))
 }
-
-/// Returns why an [unlisted](Discovered::unlisted) server of `pool` gets no new clients.
-#[must_use]
-pub const fn unlisted_reason(pool: &Pool) -> &'static str {
-    if pool.has_maintenance_mode() {
-        "it has left the source, or is in maintenance mode"
-    } else {
-        "it has left the source"
-    }
-}

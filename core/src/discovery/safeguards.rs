@@ -8,16 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::drains::{RECHECK_INTERVAL, next_drain_check};
 use super::merge_discovery_result;
 use crate::command::{Discovered, SourceStatus};
 use crate::model::{Guard, RealServer, text};
 use crate::time::Mono;
-
-/// Minimum drain time, so that weight 0 reaches every kernel and the last new connections show in its counters.
-const MIN_DRAIN_TIME: Duration = Duration::from_secs(2);
-
-/// Interval for re-evaluating draining and flapping real servers.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A real server is flapping if it disappears this many times within [`FLAP_WINDOW`] plus [`STABLE_PERIOD`].
 const FLAP_THRESHOLD: usize = 3;
@@ -175,15 +170,14 @@ impl Safeguards {
         next.real_servers.retain(|server| {
             let at = server.socket_addr();
             let Some(&since) = self.draining_since.get(&at) else { return true };
-            let (elapsed, drain_deadline) = (now.since(since), since.after(self.settings.drain));
-            let is_idle = in_use.is_some_and(|in_use| !in_use.contains(&at));
-            let keep = elapsed < self.settings.drain && !(is_idle && elapsed >= MIN_DRAIN_TIME);
-            if keep {
-                reevaluate_by(now.after(RECHECK_INTERVAL).min(drain_deadline));
-            } else {
-                self.draining_since.remove(&at);
+            let check = next_drain_check(at, since, self.settings.drain, in_use, now);
+            match check {
+                Some(check) => reevaluate_by(check),
+                None => {
+                    self.draining_since.remove(&at);
+                }
             }
-            keep
+            check.is_some()
         });
         // A new leader has no drain times until the source responds, so it keeps the replicated list meanwhile.
         let replicated = last.filter(|_| next.status != SourceStatus::Synced);

@@ -7,6 +7,7 @@ use super::forwarding_setup;
 use super::lookup_cache::{LookupCache, ReportedConfig};
 use super::suspects::Suspicion;
 use crate::command::{Drain, Override, Place, Verdict};
+use crate::discovery::unlisted_reason;
 use crate::document::routing_loop_message;
 use crate::health::Unhealthy;
 use crate::kernel_diff::RealServerConfig;
@@ -110,7 +111,7 @@ impl Remedy {
 /// - `min_healthy` keeps enough unhealthy real servers to reach the minimum, in pool order. Real servers with weight 0
 ///   do not count, because they get no new connections.
 /// - A real server that has never been checked is up, unless `new_servers` makes it wait.
-/// - A real server that has left its discovery source is omitted if the service does not drain it.
+/// - A real server that has left its list or its discovery source is omitted if the service does not drain it.
 /// - Overrides take precedence over the document's weight and the health check.
 pub(super) fn assess_real_servers<'a>(
     lookup: &mut LookupCache<'a>,
@@ -135,15 +136,19 @@ pub(super) fn assess_real_servers<'a>(
         .filter(|_| removes_unlisted_servers(state.document(), service, pool))
         .map(|discovered| &discovered.unlisted);
     for listed in real_servers {
-        if removed.is_some_and(|removed| removed.contains(&listed.socket_addr())) {
+        let removal = state.removal(&pool.name, listed.socket_addr());
+        if removed.is_some_and(|removed| removed.contains(&listed.socket_addr()))
+            || removal.is_some_and(|removal| !removal.drain.applies_to(service))
+        {
             continue;
         }
         let listed = state.dynamic_weights().with_dynamic_weight(&pool.name, listed);
         let name = Some(service.name.as_str());
         let drained = state.drained(&listed, name);
         let active_override = state.overridden(&listed);
-        let real_server =
-            RealServer { weight: state.weight_after_overrides(&listed, name), ..listed };
+        let weight =
+            if removal.is_some() { 0 } else { state.weight_after_overrides(&listed, name) };
+        let real_server = RealServer { weight, ..listed };
         let forwarding = service.forwarding_to(&real_server);
         if !can_serve_vip(service, &real_server, vip, mixed) {
             continue;
@@ -193,10 +198,11 @@ pub(super) fn assess_real_servers<'a>(
             }
         };
         let serving = reason.is_none();
-        is_intentional |= serving;
+        is_intentional |= serving || removal.is_some();
         let drain = drained.map(|(_, drain)| drain.to_string());
         let operator_reason = || drain.or_else(|| active_override.map(ToString::to_string));
-        let reason = reason.or_else(operator_reason);
+        let removal_reason = || removal.and_then(|_| unlisted_reason(state, pool, socket_addr));
+        let reason = reason.or_else(removal_reason).or_else(operator_reason);
         let inputs = EligibilityInputs {
             listed_weight: listed.weight,
             drain: drained,

@@ -274,13 +274,10 @@ impl PoolViewBuilder {
         for (index, real_server) in state.real_servers(pool).iter().enumerate() {
             let socket_addr = real_server.socket_addr();
             if !self.index_by_address.contains_key(&socket_addr) {
-                let is_unlisted = discovered.is_some_and(|it| it.unlisted.contains(&socket_addr));
+                let unlisted = unlisted_reason(state, pool, socket_addr);
+                let is_unlisted = unlisted.is_some();
                 let is_spare_family = discovered.is_some() && has_usable_family && !is_unlisted;
-                let reason = if is_unlisted {
-                    unlisted_reason(pool).to_owned()
-                } else {
-                    family_mismatch_reason(socket_addr)
-                };
+                let reason = unlisted.unwrap_or_else(|| family_mismatch_reason(socket_addr));
                 let view = RealServerView {
                     address: socket_addr,
                     weight: real_server.weight,

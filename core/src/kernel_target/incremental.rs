@@ -352,6 +352,10 @@ impl CachedPlan {
                 })
             });
             touched.extend(discovered.map(|(pool, _)| pool));
+            let removals = left
+                .removals()
+                .filter(|it| right.removal(&it.pool, it.server.socket_addr()) != Some(it));
+            touched.extend(removals.map(|removal| removal.pool.as_str()));
             let faults = left.health_faults().filter(|(pool, real_server, fault)| {
                 right.health_fault(pool, *real_server) != Some(fault)
             });

@@ -124,13 +124,13 @@ pub fn explain_weights(state: &State, service: &str) -> Option<Vec<PoolExplanati
             let in_pool_order = state.real_servers(pool).iter().map(|real_server| {
                 by_address.remove(&real_server.socket_addr()).unwrap_or_else(|| {
                     let socket_addr = real_server.socket_addr();
-                    let discovered = state.discovered(&pool.name);
-                    let obstacle = if discovered
-                        .is_some_and(|it| it.unlisted.contains(&socket_addr))
-                    {
-                        ExplanationStep::blocking("drain", unlisted_reason(pool).to_owned(), "")
-                    } else {
-                        ExplanationStep::blocking("vip", family_mismatch_reason(socket_addr), "")
+                    let obstacle = match unlisted_reason(state, pool, socket_addr) {
+                        Some(reason) => ExplanationStep::blocking("drain", reason, ""),
+                        None => ExplanationStep::blocking(
+                            "vip",
+                            family_mismatch_reason(socket_addr),
+                            "",
+                        ),
                     };
                     let links = vec![
                         explain_weight_source(state, pool, real_server.weight, socket_addr),
@@ -213,7 +213,12 @@ fn explain_real_server(
                 remedy,
             )
         }
-        None => ExplanationStep::passing("drain", "not drained"),
+        None => match unlisted_reason(state, tier.pool, socket_addr) {
+            Some(reason) if state.removal(&tier.pool.name, socket_addr).is_some() => {
+                ExplanationStep::blocking("drain", reason, "")
+            }
+            Some(_) | None => ExplanationStep::passing("drain", "not drained"),
+        },
     };
     let pool = match tier.is_active {
         true => ExplanationStep::passing("pool", format!("{} serves", tier.pool.name)),
@@ -296,6 +301,10 @@ fn explain_weight_source(
     address: SocketAddr,
 ) -> ExplanationStep {
     let (origin, remedy) = match &pool.source {
+        _ if state.removal(&pool.name, address).is_some() => (
+            "because the document no longer lists it".to_owned(),
+            format!("add it again with `lvsctl realserver add {address} --pool {}`", pool.name),
+        ),
         _ if state.dynamic_weights().get(&pool.name, address) == Some(weight) => (
             "from the exit status of its health check".to_owned(),
             format!("override it with `lvsctl override {address} --weight N`"),

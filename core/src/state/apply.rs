@@ -3,7 +3,7 @@
 use super::derive_events::director_drain_event;
 use super::event_log::AffectedPools;
 use super::{IMPLIED_VERSION, State};
-use crate::command::{AuditRecord, Command, Outcome, Rejection};
+use crate::command::{AuditRecord, Command, Outcome, Rejection, RemovalDrain};
 use crate::model::Pool;
 use crate::pki::ca_rotation::Effect;
 
@@ -85,7 +85,7 @@ impl State {
             },
             Command::Apply(apply) => {
                 let outcome = self.apply_and_confirm_pending(apply.author.clone(), |state| {
-                    state.replace_document(apply)
+                    state.replace_document(apply, RemovalDrain::Cut)
                 });
                 outcome.unwrap_or_else(Outcome::Rejected)
             }
@@ -144,6 +144,10 @@ impl State {
             }
             Command::Discovered(discovered) => {
                 self.record_discovery_result(discovered);
+                Outcome::Noted
+            }
+            Command::EndRemovals(ended) => {
+                self.end_removals(&ended);
                 Outcome::Noted
             }
             Command::Drain { places, drain } => {

@@ -102,7 +102,7 @@ impl State {
                 self.emit_confirmed_event(revision, &author);
                 Ok(Outcome::Noted)
             }
-            ConfirmationUpdate::TakenBack { author, why, unix_ms } => {
+            ConfirmationUpdate::TakenBack { author, why, unix_ms, drain } => {
                 let (back_to, document) = (pending.back_to, (*pending.before).clone());
                 self.pending_change = None;
                 let message = format!("revision {revision} was rolled back: {why}");
@@ -111,14 +111,8 @@ impl State {
                     _ => format!("{message}; revision {back_to} is restored"),
                 };
                 self.events.emit(Event { reason, ..Event::new(Kind::TakenBack) });
-                let expected_revision = None;
-                self.replace_document(Apply {
-                    document,
-                    expected_revision,
-                    author,
-                    message,
-                    unix_ms,
-                })
+                let apply = Apply { document, expected_revision: None, author, message, unix_ms };
+                self.replace_document(apply, drain)
             }
         }
     }

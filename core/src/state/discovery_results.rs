@@ -122,6 +122,7 @@ impl State {
             if !self.discovered.contains_key(&pool.name)
                 && let Some(PoolSource::Listed(listed)) =
                     before.pool(&pool.name).map(|old| &old.source)
+                && let listed = self.with_draining_servers(&pool.name, listed)
                 && !listed.is_empty()
             {
                 // Log entries and snapshots store only the address, port and weight of a discovered real server.
@@ -131,13 +132,15 @@ impl State {
                 let status = SourceStatus::Stale(
                     "the discovery source is new and has not responded yet".to_owned(),
                 );
+                let mut unlisted = addresses(&real_servers);
+                unlisted.retain(|address| self.removal(&pool.name, *address).is_some());
                 let kept = Discovered {
                     pool: pool.name.clone(),
                     status,
                     inherited: addresses(&real_servers),
                     real_servers,
                     unhealthy: BTreeSet::new(),
-                    unlisted: BTreeSet::new(),
+                    unlisted,
                 };
                 self.discovered.insert(pool.name.clone(), kept);
             }

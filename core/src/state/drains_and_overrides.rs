@@ -118,11 +118,11 @@ impl State {
     /// Returns the targets of the old drains and overrides that a change to `document` ends: those of the addresses
     /// that it adds and that no pool lists so far. They were meant for an earlier server.
     ///
-    /// A rollback, which its `message` identifies, brings that server back and ends none. A server whose removal awaits
-    /// confirmation still counts as listed.
+    /// A rollback, which its `message` identifies, brings that server back and ends none. A server that still drains
+    /// after its removal, or whose removal awaits confirmation, counts as listed. The first document ends none.
     #[must_use]
     pub fn places_cleared_by(&self, document: &Document, message: &str) -> Vec<Place> {
-        if !self.allows(Feature::FRESH_SERVERS) || is_rollback(message) {
+        if !self.allows(Feature::FRESH_SERVERS) || is_rollback(message) || self.revision() == 0 {
             return Vec::new();
         }
         let mut places = self.unmatched_places();

@@ -219,6 +219,7 @@ impl AffectedPools {
                 Self::only(ratings.iter().map(|rating| &rating.pool))
             }
             Command::Discovered(discovered) => Self::Only(vec![discovered.pool.clone()]),
+            Command::EndRemovals(ended) => Self::only(ended.iter().map(|removal| &removal.pool)),
             Command::Audited { command, .. } => {
                 command.as_deref().map_or(Self::None, Self::for_command)
             }

@@ -125,6 +125,11 @@ impl State {
         let places: Vec<_> = member.addresses.iter().copied().map(Place::all_ports).collect();
         self.drains_and_overrides.clear(&places);
         self.prune_slow_starts(&AffectedPools::All);
+        let draining = self.removals().filter(|it| member.addresses.contains(&it.server.address));
+        let draining: Vec<_> = draining.map(super::Removal::id).collect();
+        if !draining.is_empty() {
+            self.end_removals(&draining);
+        }
         self.removed_addresses.insert(member);
         self.prune_removed_addresses();
     }

@@ -37,6 +37,7 @@ impl State {
             suspects: Self::default().changes_to_suspects(self.suspects()),
             dynamic_weights: self.dynamic_weights.iter().collect(),
             discovered: self.discovered.values().cloned().collect(),
+            removals: self.removals().cloned().collect(),
             removed_addresses: self.removed_addresses.0.iter().copied().collect(),
             drains: self.drains_and_overrides.drains.0.clone().into_iter().collect(),
             overrides: self.drains_and_overrides.overrides.0.clone().into_iter().collect(),
@@ -105,6 +106,7 @@ impl State {
         for discovered in parts.discovered {
             state.restore_discovery_result(discovered);
         }
+        state.set_removals(parts.removals);
         state.drains_and_overrides.drains = PlaceMap(parts.drains.into_iter().collect());
         state.drains_and_overrides.overrides = PlaceMap(parts.overrides.into_iter().collect());
         state.join_tokens = parts.join_tokens;

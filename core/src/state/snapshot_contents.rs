@@ -10,6 +10,7 @@ use super::history::History;
 use super::idempotency::IdempotencyCache;
 use super::journal_merge::RecentChanges;
 use super::pending_change::PendingChange;
+use super::removals::Removal;
 use super::route_reports::Routes;
 use crate::command::{
     Discovered, Drain, DynamicWeight, HealthChange, Override, Place, Readiness, SlowStartStep,
@@ -57,6 +58,8 @@ pub struct Parts {
     pub dynamic_weights: Vec<DynamicWeight>,
     /// Discovery results, ordered by pool.
     pub discovered: Vec<Discovered>,
+    /// Removed real servers that are draining, ordered by pool and address.
+    pub removals: Vec<Removal>,
     /// Addresses of removed nodes that are still listed in a pool.
     pub removed_addresses: Vec<IpAddr>,
     pub drains: Vec<(Place, Drain)>,

@@ -2,6 +2,7 @@ mod change_confirmation;
 mod cleared_drains;
 mod entry_scope;
 mod events;
+mod removals;
 mod replacement;
 mod sources;
 mod state_at_time;
@@ -185,6 +186,7 @@ fn delta_command(base: u64, before: &Document, document: &Document) -> Command {
         base,
         amendment: DocumentDelta::between(before, document),
         cleared: Vec::new(),
+        drain: RemovalDrain::Cut,
         author: "operator/ann".into(),
         message: "why".into(),
         unix_ms: 1_700_000_000_000,

@@ -4,6 +4,14 @@ use std::time::Duration;
 
 use lvsmesh_core::model::text;
 
+/// Like [`parse_duration_with_days`], but also accepts zero, which needs no unit.
+pub(super) fn parse_duration_or_zero(text: &str) -> Result<Duration, &'static str> {
+    if text == "0" || text::parse_duration(text) == Some(Duration::ZERO) {
+        return Ok(Duration::ZERO);
+    }
+    parse_duration_with_days(text)
+}
+
 /// Parses a non-zero duration. Unlike durations in the document, it may be given in days.
 pub(super) fn parse_duration_with_days(text: &str) -> Result<Duration, &'static str> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u64>().ok());

@@ -51,6 +51,7 @@ pub(crate) fn render_plan(
         };
         text += &format!("  {}\n", painter.paint(tone, &format!("{sign} {change}")));
     }
+    text += &super::pools::drain_notes(&response.draining);
     let is_harmless = outages.is_empty() && gaps.is_empty() && unpredictable.is_empty();
     text.extend(response.tried.as_ref().map(|report| format!("\n{}", render_try_results(report))));
     text += &format!("\n{}", render_client_effects(response, painter));

@@ -1,11 +1,27 @@
 //! The pool tables of `lvsctl status` and `lvsctl pool list`.
 
-use lvsmesh_proto::v1::{PoolServer, PoolStatus};
+use std::time::Duration;
+
+use lvsmesh_core::model::text;
+use lvsmesh_proto::v1::{PoolServer, PoolStatus, RemovedServers};
 
 use super::Align::{Left, Right};
 use super::{format_columns, or_dash};
 
-/// Renders the pools that use service discovery, or all pools if `wide`.
+/// Renders a line for each pool in which a change starts to drain removed real servers.
+pub(crate) fn drain_notes(draining: &[RemovedServers]) -> String {
+    let note = |removed: &RemovedServers| {
+        let servers = match removed.real_servers.as_slice() {
+            [only] => format!("{only} drains"),
+            several => format!("{} removed real servers drain", several.len()),
+        };
+        let limit = text::duration(Duration::from_millis(removed.drain_ms));
+        format!("pool {}: {servers} for up to {limit}\n", removed.pool)
+    };
+    draining.iter().map(note).collect()
+}
+
+/// Renders the pools that use service discovery or have draining real servers, or all pools if `wide`.
 pub(super) fn pool_table(pools: &[PoolStatus], wide: bool) -> String {
     let row = |pool: &PoolStatus| {
         let count = match pool.draining {
@@ -14,7 +30,8 @@ pub(super) fn pool_table(pools: &[PoolStatus], wide: bool) -> String {
         };
         [pool.name.clone(), pool.source.clone(), count, or_dash(&pool.state), pool.reason.clone()]
     };
-    let rows: Vec<_> = pools.iter().filter(|it| wide || !it.state.is_empty()).map(row).collect();
+    let is_shown = |pool: &&PoolStatus| wide || !pool.state.is_empty() || pool.draining.is_some();
+    let rows: Vec<_> = pools.iter().filter(is_shown).map(row).collect();
     let headings =
         [("POOL", Left), ("SOURCE", Left), ("REAL SERVERS", Right), ("STATE", Left), ("", Left)];
     if rows.is_empty() { String::new() } else { format_columns(headings, &rows, "") }

@@ -2,7 +2,7 @@
 
 use lvsmesh_proto::v1;
 
-use crate::agent::{Behaviour, MockAgent, serve, start_agent};
+use crate::agent::{Behaviour, start_agent};
 use crate::{DOCUMENT, run_lvsctl, write_temp_file};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -115,68 +115,18 @@ async fn service_subcommands_submit_the_edited_document() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn apply_with_drain_times_out_at_weight_0_when_connections_cannot_be_counted() {
+async fn drain_is_refused_below_cluster_version_11_unless_it_is_zero() {
     let (agent, recorded) = start_agent(Behaviour::Healthy).await;
     let lvsctl = async |arguments: &[&str]| {
         run_lvsctl(&[&["--insecure", "--endpoint", &agent], arguments].concat()).await
     };
-    let one_server = "real_servers: [{address: 192.168.3.3, port: 80}]";
-    let two_servers =
-        "real_servers: [{address: 192.168.3.3, port: 80}, {address: 192.168.3.4, port: 80}]";
-    let (_directory, before) = write_temp_file(&DOCUMENT.replace(one_server, two_servers));
-    assert_eq!(lvsctl(&["apply", "-f", &before]).await.code, 0);
-    let (_directory, after) = write_temp_file(DOCUMENT);
-    // The mock agent reports no holder.
-    let waited = lvsctl(&["apply", "-f", &after, "--drain", "1s"]).await;
-    assert_eq!(waited.code, 8, "{}", waited.stderr);
-    let first = "revision 4: draining 1 real server before its removal, for up to 1s\n";
-    assert!(waited.stderr.starts_with(first), "{}", waited.stderr);
-    assert!(waited.stderr.contains("run the same command to continue"), "{}", waited.stderr);
-    let applied = recorded.lock().unwrap().last_apply.clone().unwrap();
-    assert_eq!(applied.expected_revision, Some(4));
-    let pool = &applied.document.unwrap().pools[0];
-    let weights: Vec<_> = pool.real_servers.iter().map(|server| server.weight).collect();
-    assert_eq!(weights, [Some(1), Some(0)]);
-    // The fleet rolls the drain revision back unless the change itself follows.
-    assert_eq!(recorded.lock().unwrap().confirm_within_ms, 61_000);
+    let (_directory, path) = write_temp_file(DOCUMENT);
+    assert_eq!(lvsctl(&["apply", "-f", &path, "--drain", "0"]).await.code, 0);
+    assert_eq!(recorded.lock().unwrap().last_apply.clone().unwrap().drain_ms, Some(0));
 
-    let (_directory, empty_pool) =
-        write_temp_file(&DOCUMENT.replace(one_server, "real_servers: []"));
-    let emptied = lvsctl(&["apply", "-f", &empty_pool, "--drain", "1s"]).await;
-    assert_eq!(
-        (emptied.code, recorded.lock().unwrap().confirm_within_ms),
-        (8, 0),
-        "{}",
-        emptied.stderr
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn removal_after_a_drain_waits_while_it_would_confirm_a_newer_change() {
-    let agent = MockAgent::default();
-    let endpoint = serve(agent.clone(), None).await.to_string();
-    let lvsctl = async |arguments: &[&str]| {
-        run_lvsctl(&[&["--insecure", "--endpoint", &endpoint], arguments].concat()).await
-    };
-    let two_servers = "real_servers: [{address: 192.168.3.4, port: 80}, ";
-    let (_directory, path) = write_temp_file(&DOCUMENT.replace("real_servers: [", two_servers));
-    assert_eq!(lvsctl(&["apply", "-f", &path]).await.code, 0);
-
-    // The drain is revision 3, and the mock's newest revision is 4.
-    let change = Some(v1::ApplyResponse { revision: 3, ..Default::default() });
-    agent.script.respond(v1::ApplyOnTrialResponse { change, trial: None });
-    let vips = vec![v1::VipStatus { holder: "lvs-1".into(), ..Default::default() }];
-    agent.script.respond(v1::StatusResponse { vips, ..Default::default() });
-    for confirms in [4, 4, 0] {
-        agent.script.respond(v1::ApplyResponse { confirms, ..Default::default() });
-    }
-    let removed = lvsctl(&["realserver", "remove", "192.168.3.4:80", "--drain", "1s"]).await;
-    assert_eq!(removed.code, 0, "{}", removed.stderr);
-    let notice = "the removal waits until revision 4 is confirmed or rolled back";
-    assert_eq!(removed.stderr.matches(notice).count(), 1, "{}", removed.stderr);
-    assert!(agent.script.take::<v1::ApplyResponse>().is_none(), "it did not wait to the end");
-    let applied = agent.recorded.lock().unwrap().last_apply.clone().unwrap();
-    assert_eq!((applied.dry_run, applied.expected_revision), (false, Some(4)));
+    let refused = lvsctl(&["apply", "-f", &path, "--drain", "1s"]).await;
+    assert_eq!(refused.code, 1, "{}", refused.stderr);
+    assert!(refused.stderr.contains("`lvsctl drain SERVER --wait`"), "{}", refused.stderr);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,6 +13,7 @@ mod key_rotation;
 mod operators;
 mod overrides;
 mod recent_changes;
+mod removals;
 mod route_reports;
 pub(super) mod snapshot;
 mod state_hash;

@@ -95,7 +95,6 @@ fn guards_and_edits_use_the_leaders_revision() {
     let _edited = ctl.run(&["pool", "set", "web", "min_healthy=2"]).expect_success();
     assert_eq!(scene.real_server_count(), 20);
 
-    // Only the start of the drain is checked, because counting connections needs IPVS.
-    let drained = ctl.apply(&outdated, &["--drain", "1s"]);
-    assert!(drained.err.contains("draining 17 real servers"), "{drained:#?}");
+    let drained = ctl.apply(&outdated, &["--drain", "1s", "--dry-run"]);
+    assert!(drained.out.contains("17 removed real servers drain"), "{drained:#?}");
 }

@@ -20,7 +20,7 @@ use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::pending_change::ChangeHandles;
-use super::{document_jobs, pending_change, removed_set_check, vip_interface_check};
+use super::{document_jobs, pending_change, removal_drain, removed_set_check, vip_interface_check};
 use crate::blocking::queue;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
@@ -179,11 +179,13 @@ pub(crate) async fn apply_on_leader(
             refuse_rollback_into_trial(document, &state)?;
         }
         let cleared = state.places_cleared_by(document, &request.message);
-        // The check for dropped keys, the rules about trials and the cleared drains hold only for this revision.
+        let draining = removal_drain::predict(&state, document, request.drain_ms).await?;
+        // The checks for dropped keys and trials, and the drains that end or start, hold only for this revision.
         let depends_on_revision = client_level < LEVEL
             || within_ms.is_some()
             || document.trial_groups().next().is_some()
-            || !cleared.is_empty();
+            || !cleared.is_empty()
+            || !draining.is_empty();
         let pinned = request.expected_revision.is_none() && depends_on_revision;
         let mut warnings = document_warnings(&changes.fleet, document).await;
         warnings.extend(cleared.iter().map(|place| {
@@ -199,6 +201,7 @@ pub(crate) async fn apply_on_leader(
         match commit_or_preview_apply(changes, apply, request, context, within_ms, warnings).await {
             // Another change was committed first, so retry. The request's deadline bounds this loop.
             Err(CallError::Rejected(Rejection::Stale { .. })) if pinned => {}
+            Ok(preview) if request.dry_run => return Ok(v1::ApplyResponse { draining, ..preview }),
             result => return result,
         }
     }
@@ -240,16 +243,10 @@ async fn commit_or_preview_apply(
         warnings.extend(changes.fleet.require_feature_level(context, &need).await?);
     }
     let outcome = match within_ms {
-        None => propose_document(&changes.fleet, context, &request.request_id, apply).await?,
+        None => propose_document(&changes.fleet, context, request, apply).await?,
         Some(within_ms) => {
-            pending_change::propose_tentative_change(
-                changes,
-                context,
-                &request.request_id,
-                apply,
-                within_ms,
-            )
-            .await?
+            pending_change::propose_tentative_change(changes, context, request, apply, within_ms)
+                .await?
         }
     };
     match outcome {
@@ -267,6 +264,7 @@ async fn commit_or_preview_apply(
                 changes: changes.unwrap_or_default(),
                 warnings,
                 confirms,
+                draining: removal_drain::of_revision(&applied, revision),
             })
         }
         Outcome::Unchanged { revision } => Ok(v1::ApplyResponse {
@@ -275,6 +273,7 @@ async fn commit_or_preview_apply(
             changes: Vec::new(),
             warnings,
             confirms,
+            draining: removal_drain::of_revision(&changes.fleet.applied_state(), revision),
         }),
         outcome @ (Outcome::Admitted { .. }
         | Outcome::Removed { .. }
@@ -287,9 +286,10 @@ async fn commit_or_preview_apply(
 async fn propose_document(
     fleet: &FleetHandle,
     context: &CallContext,
-    request_id: &str,
+    request: &v1::ApplyRequest,
     apply: Apply,
 ) -> Result<Outcome, CallError> {
+    let request_id = request.request_id.as_str();
     // The audit description is empty, because the history records the changes.
     let propose = |command| fleet.propose_idempotent(context, request_id, String::new(), command);
     if let Some(outcome) = outcome_without_change(fleet, context, request_id, &apply).await? {
@@ -305,6 +305,7 @@ async fn propose_document(
         base,
         amendment: DocumentDelta::between(state.declared_document(), &apply.document),
         cleared: state.places_cleared_by(&apply.document, &apply.message),
+        drain: removal_drain::requested(&state, request.drain_ms),
         author: apply.author.clone(),
         message: apply.message.clone(),
         unix_ms: apply.unix_ms,

@@ -155,7 +155,8 @@ async fn propose_rollback(
             format!("{author}{ROLLBACK_REQUESTED}: {}", message.replace(char::is_control, " "))
         }
     };
-    let fate = ConfirmationUpdate::TakenBack { author, why, unix_ms: unix_ms() };
+    let drain = fleet.applied_state().removal_drain(None);
+    let fate = ConfirmationUpdate::TakenBack { author, why, unix_ms: unix_ms(), drain };
     let command = Command::Confirmation { revision: request.revision, update: fate };
     // The audit description is empty, because the history records the rollback.
     match fleet.propose_idempotent(context, &request.request_id, String::new(), command).await {

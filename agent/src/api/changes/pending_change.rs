@@ -3,7 +3,9 @@
 use lvsmesh_core::change::auto_rollback::healthy_services_and_groups;
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection, UnconfirmedChange};
 use lvsmesh_core::model::DocumentDelta;
+use lvsmesh_proto::v1;
 
+use super::removal_drain;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
@@ -23,10 +25,11 @@ pub(crate) struct ChangeHandles {
 pub(crate) async fn propose_tentative_change(
     changes: &ChangeHandles,
     context: &CallContext,
-    request_id: &str,
+    request: &v1::ApplyRequest,
     apply: Apply,
     within_ms: u64,
 ) -> Result<Outcome, CallError> {
+    let request_id = request.request_id.as_str();
     let mut attempt = 1;
     loop {
         // Confirm leadership, so that the state includes everything committed before this request.
@@ -46,6 +49,7 @@ pub(crate) async fn propose_tentative_change(
             base,
             amendment: DocumentDelta::between(document, &apply.document),
             cleared: state.places_cleared_by(&apply.document, &apply.message),
+            drain: removal_drain::requested(&state, request.drain_ms),
             author: apply.author.clone(),
             message: apply.message.clone(),
             unix_ms: apply.unix_ms,

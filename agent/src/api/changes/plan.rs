@@ -122,7 +122,9 @@ async fn plan_locally(
     context: &CallContext,
     request: v1::PlanRequest,
 ) -> Result<v1::PlanResponse, CallError> {
-    let v1::PlanRequest { document, expected_revision, node, clients_only, simulate, .. } = request;
+    let v1::PlanRequest {
+        document, expected_revision, node, clients_only, simulate, drain_ms, ..
+    } = request;
     if let Some(failures) = simulate {
         if document.is_some() || expected_revision.is_some() || !node.is_empty() || clients_only {
             let reason = "cannot be combined with other fields".to_owned();
@@ -147,7 +149,14 @@ async fn plan_locally(
         let mut warnings = document_warnings(&kernel.fleet, &document).await;
         warnings.extend(cluster_version::dry_run_version_bump_warning(&document, &state));
         let reports = kernel.fleet.query_directors().await;
-        let change = Change { state: &state, document, expected_revision, context, try_with: None };
+        let change = Change {
+            state: &state,
+            document,
+            expected_revision,
+            drain_ms,
+            context,
+            try_with: None,
+        };
         (response, command) = change.predict(&kernel.fleet, &reports).await?;
         if response.unchanged {
             return Ok(response);
@@ -192,7 +201,7 @@ async fn plan_for_clients(
         let running: Vec<Member> =
             state.members().filter(|it| it.is_director()).filter(is_running).cloned().collect();
         let reports = fleet.query_nodes(running).await;
-        let expected_revision = request.expected_revision;
+        let (expected_revision, drain_ms) = (request.expected_revision, request.drain_ms);
         let try_with = request.try_change.then_some(programs);
         let mut undone = Some(Vec::new());
         // The comparison would let a lower role guess secrets.
@@ -203,7 +212,8 @@ async fn plan_for_clients(
             };
             undone = document_jobs::compare(&state, &document, job).await;
         }
-        let change = Change { state: &state, document, expected_revision, context, try_with };
+        let change =
+            Change { state: &state, document, expected_revision, drain_ms, context, try_with };
         Ok(v1::PlanResponse {
             file_revision_unknown: undone.is_none(),
             undone: undone.unwrap_or_default(),
@@ -219,6 +229,7 @@ struct Change<'a> {
     state: &'a Arc<State>,
     document: Arc<Document>,
     expected_revision: Option<u64>,
+    drain_ms: Option<u64>,
     context: &'a CallContext,
     /// Set if the change is also tried, which only the leader does.
     try_with: Option<&'a Arc<AllowedPrograms>>,
@@ -231,11 +242,12 @@ impl Change<'_> {
         fleet: &FleetHandle,
         reports: &NodeResponses,
     ) -> Result<(v1::PlanResponse, Option<Command>), CallError> {
-        let Self { state, document, expected_revision, context, try_with } = self;
+        let Self { state, document, expected_revision, drain_ms, context, try_with } = self;
         let author = context.author.as_str();
         let revision = state.revision();
         let amendment = DocumentDelta::between(state.declared_document(), &document);
         let cleared = state.places_cleared_by(&document, "");
+        let draining = super::removal_drain::predict(state, &document, drain_ms).await?;
         let input_len = document_jobs::change_len(state, &document);
         let needed = |state: &State, document: &Document| {
             NeededDetails::of_change(state.document(), document)
@@ -267,6 +279,7 @@ impl Change<'_> {
             warnings: Vec::from_iter(uncompared),
             covers_all_keys: true,
             confirms,
+            draining,
             weakened_policy: weakened.map(|it| it.name().to_owned()).unwrap_or_default(),
             raised_cluster_version: raised_cluster_version.unwrap_or_default(),
             tried: try_with.map(|_| v1::TryReport::default()),
@@ -279,6 +292,7 @@ impl Change<'_> {
             base: revision,
             amendment,
             cleared,
+            drain: super::removal_drain::requested(state, drain_ms),
             author: author.to_owned(),
             message: String::new(),
             unix_ms: 0,

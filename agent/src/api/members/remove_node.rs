@@ -226,6 +226,7 @@ fn pools_listing_node(state: &State, name: &str) -> Vec<String> {
         state
             .real_servers(pool)
             .iter()
+            .filter(|real_server| state.removal(&pool.name, real_server.socket_addr()).is_none())
             .any(|real_server| member.addresses.contains(&real_server.address))
     };
     state.document().pools.iter().filter(lists_node).map(|pool| pool.name.clone()).collect()

@@ -278,7 +278,8 @@ fn parse_targets(state: &State, request: &v1::DrainRequest) -> Result<Vec<Place>
         let reason = "a machine that reboots is drained for all services".to_owned();
         return Err(CallError::Field { field: "service", reason });
     }
-    if state.declared_document().services.iter().all(|existing| existing.name != *service) {
+    let is_known = state.declared_document().services.iter().any(|it| it.name == *service);
+    if !is_known && !request.allow_unknown {
         return Err(explain_weights::unknown_service_error(state, service));
     }
     let for_service = |place| Place { service: Some(service.clone()), ..place };
@@ -363,7 +364,7 @@ fn select_real_servers(
             "" => matching_real_servers(state, places, |_| true),
             service => service_real_servers(state, places, service),
         };
-        return match selected.is_empty() && !for_reboot {
+        return match selected.is_empty() && !for_reboot && !request.allow_unknown {
             true if service.is_empty() => Err(CallError::UnknownRealServer { what: what.clone() }),
             true => Err(CallError::NotThere {
                 what: format!("service `{service}` has no real server {what}"),

@@ -56,7 +56,7 @@ async fn execute_override(
     let is_affected =
         |real_server: &RealServer| verdict.is_some() || is_cleared(&state, &places, real_server);
     let selected = matching_real_servers(&state, &places, is_affected);
-    if selected.is_empty() && verdict.is_some() {
+    if selected.is_empty() && verdict.is_some() && !request.allow_unknown {
         return Err(CallError::UnknownRealServer { what: what.clone() });
     }
     let has_target_address = |place: &Place| places.iter().any(|it| it.address == place.address);

@@ -160,6 +160,7 @@ impl ProbeScheduler {
         if let Some(previous_state) = &previous_state
             && Arc::ptr_eq(previous_state.document(), state.document())
             && previous_state.discovery_results().eq(state.discovery_results())
+            && previous_state.has_same_removals(state)
             && previous_state.members().eq(state.members())
         {
             return self.apply_health_changes(previous_state, state, now);

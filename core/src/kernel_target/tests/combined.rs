@@ -59,6 +59,7 @@ impl TestFleet {
             base: self.state.revision(),
             amendment,
             cleared: Vec::new(),
+            drain: crate::command::RemovalDrain::Default,
             author: author.clone(),
             message,
             unix_ms: 0,
@@ -68,7 +69,12 @@ impl TestFleet {
             within_ms: 1000,
             healthy_before: Vec::new(),
         }));
-        let fate = ConfirmationUpdate::TakenBack { author, why: String::new(), unix_ms: 0 };
+        let fate = ConfirmationUpdate::TakenBack {
+            author,
+            why: String::new(),
+            unix_ms: 0,
+            drain: crate::command::RemovalDrain::Default,
+        };
         self.run_command(Command::Confirmation { revision: self.state.revision(), update: fate });
         assert_eq!(*self.state.document(), before);
     }

@@ -7,6 +7,7 @@ fn tentative_command(state: &State, next: &Document, within_ms: u64) -> Command 
             base: state.revision(),
             amendment: DocumentDelta::between(state.document(), next),
             cleared: Vec::new(),
+            drain: RemovalDrain::Cut,
             author: "operator/ann".into(),
             message: "why".into(),
             unix_ms: 5,
@@ -22,7 +23,12 @@ fn update_command(revision: u64, fate: ConfirmationUpdate) -> Command {
 
 fn timed_out() -> ConfirmationUpdate {
     let reason = "it was not confirmed within 5m".into();
-    ConfirmationUpdate::TakenBack { author: "node/a".into(), why: reason, unix_ms: 9 }
+    ConfirmationUpdate::TakenBack {
+        author: "node/a".into(),
+        why: reason,
+        unix_ms: 9,
+        drain: RemovalDrain::Cut,
+    }
 }
 
 fn confirmed() -> ConfirmationUpdate {

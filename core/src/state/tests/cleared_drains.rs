@@ -13,6 +13,7 @@ fn amend(state: &State, servers: &[u8], message: &str) -> Amend {
         base: state.revision(),
         amendment: DocumentDelta::between(state.declared_document(), &document),
         cleared: state.places_cleared_by(&document, message),
+        drain: RemovalDrain::Cut,
         author: "operator/ann".into(),
         message: message.into(),
         unix_ms: 0,

@@ -14,7 +14,7 @@ Examples:
   lvsctl apply -f lvs.yaml --dry-run             show what would change
   lvsctl apply -f lvs.yaml -m 'one more server'
   lvsctl apply -f lvs.yaml --confirm-within 5m   roll back unless you run `lvsctl confirm`
-  lvsctl apply -f lvs.yaml --drain 10m           drain removed real servers first";
+  lvsctl apply -f lvs.yaml --drain 10m           wait while removed real servers drain";
 
 /// Replace the desired state of the fleet with a document.
 #[derive(Debug, clap::Args)]

@@ -7,7 +7,7 @@ use lvsmesh_core::stored_text::is_rollback;
 use lvsmesh_core::vrrp::hand_back_requests::{rollback_needs_request, undoes_newest_takeover};
 
 use super::get::{DesiredState, call_history_fresh, fetch_revision, fetch_revision_to_change};
-use super::submit_revision::{ChangeOptions, ChangeRequest, MAX_MESSAGE_LEN, is_drain_revision};
+use super::submit_revision::{ChangeOptions, ChangeRequest, MAX_MESSAGE_LEN};
 use crate::client::Client;
 use crate::command::consent;
 use crate::completion_argument_kinds::Names;
@@ -22,9 +22,6 @@ Examples:
   lvsctl rollback 7 --dry-run    show what would change
   lvsctl rollback 7
   lvsctl rollback --pending 8    undo revision 8 only if it awaits confirmation";
-
-/// Number of revisions that are searched for the one before the last change.
-const SEARCHED_REVISIONS: u32 = 10;
 
 /// Undo the last change, or restore the document of an earlier revision.
 ///
@@ -145,12 +142,8 @@ async fn undo_last_change(
     options: &Options,
     change_options: ChangeOptions,
 ) -> Result<Outcome, Failure> {
-    let history = call_history_fresh(client, SEARCHED_REVISIONS).await?;
-    let mut revisions = history.revisions.iter();
-    let last = revisions.next();
-    // The first revision of a change with --drain already contains most of that change.
-    let previous = revisions.find(|it| !is_drain_revision(&it.message));
-    let (Some(last), Some(previous)) = (last, previous) else {
+    let history = call_history_fresh(client, 2).await?;
+    let [last, previous, ..] = history.revisions.as_slice() else {
         return Err(Failure::new(Exit::NotFound, "there is no earlier revision to roll back to")
             .with_hint("`lvsctl history` lists the available revisions"));
     };

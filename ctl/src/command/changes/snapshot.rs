@@ -1,5 +1,7 @@
 //! `lvsctl snapshot`.
 
+mod interventions;
+
 use std::fs;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -16,6 +18,7 @@ use crate::options::Options;
 use crate::output::{Format, Outcome, format_output};
 use crate::private_file::write_private;
 use crate::render;
+use interventions::Interventions;
 
 /// Save, inspect or restore a backup of the fleet's state.
 #[derive(Debug, clap::Subcommand)]
@@ -34,7 +37,8 @@ pub(crate) enum Snapshot {
         /// The file.
         file: PathBuf,
     },
-    /// Apply the document in a snapshot, after showing the changes. The membership is not changed.
+    /// Apply the document in a snapshot, after showing the changes. An empty fleet also gets its drains and
+    /// overrides. The membership is not changed.
     Restore(Restore),
 }
 
@@ -119,7 +123,7 @@ fn inspect_snapshot(format: Format, file: &Path) -> Result<Outcome, Failure> {
     let backup = read_snapshot(file)?;
     let name = file.display().to_string();
     format_output(format, &render::snapshot::json(&name, &backup), || {
-        render::snapshot::render_summary(&name, &backup)
+        render::snapshot::render_summary(&name, &backup) + &Interventions::of(&backup).summary()
     })
     .map(Outcome::success)
 }
@@ -186,8 +190,13 @@ async fn restore_snapshot(
         unverified_author: submit_revision::local_author(),
         dry_run: true,
         request_id: submit_revision::new_request_id(),
+        drain_ms: None,
     };
-    let preview = call_apply(client, request.clone()).await?;
+    let mut preview = call_apply(client, request.clone()).await?;
+    let interventions = Interventions::of(&backup);
+    let is_empty_fleet = current.revision == 0;
+    let notes = interventions.notes(is_empty_fleet);
+    preview.warnings.extend(notes.iter().cloned());
     if preview.unchanged || args.dry_run {
         let pending = !preview.unchanged;
         let text = format_output(
@@ -195,7 +204,9 @@ async fn restore_snapshot(
             &submit_revision::result_json(&preview, RunMode::DryRun),
             || submit_revision::render_result(&preview, RunMode::DryRun),
         )?;
-        return Ok(Outcome::success(text).with_exit_code(if pending {
+        // The result of an unchanged document shows no warnings.
+        let unshown = if pending { &[][..] } else { &notes };
+        return Ok(Outcome::success(text).with_warnings(unshown).with_exit_code(if pending {
             Exit::ChangesPending
         } else {
             Exit::Success
@@ -211,7 +222,12 @@ async fn restore_snapshot(
         let details = [shortened("", &preview.changes), shortened("warning: ", &warnings)];
         consent::require(&harm, &details.concat())?;
     }
-    let response = call_apply(client, v1::ApplyRequest { dry_run: false, ..request }).await?;
+    // They precede the document, so that a drained server never gets a connection.
+    if is_empty_fleet {
+        interventions.restore(client).await?;
+    }
+    let mut response = call_apply(client, v1::ApplyRequest { dry_run: false, ..request }).await?;
+    response.warnings.extend(notes);
     let text =
         format_output(format, &submit_revision::result_json(&response, RunMode::Commit), || {
             submit_revision::render_result(&response, RunMode::Commit)

@@ -2,7 +2,7 @@
 
 mod apply_request;
 mod confirmation;
-mod drain_before_removal;
+mod drain;
 mod own_edit;
 mod removals;
 mod wait;
@@ -16,12 +16,11 @@ use crate::client::Client;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output};
-use crate::render::pending_change;
+use crate::render::{pending_change, pools};
 pub(crate) use apply_request::{
     ChangeOptions, ChangeRequest, MAX_MESSAGE_LEN, check_message_len, check_request_len,
     local_author, new_request_id,
 };
-pub(crate) use drain_before_removal::is_drain_revision;
 use own_edit::{Edit, OwnEdit};
 pub(crate) use wait::Wait;
 
@@ -51,11 +50,9 @@ impl ChangeRequest {
         client: &Client,
         options: &Options,
     ) -> Result<Outcome, Failure> {
-        let ChangeOptions { refuse_outage, max_delete, drain, .. } = self.change_options;
-        let is_unconditional = self.expected_revision.is_none()
-            && !refuse_outage
-            && max_delete.is_none()
-            && drain.is_none();
+        let ChangeOptions { refuse_outage, max_delete, .. } = self.change_options;
+        let is_unconditional =
+            self.expected_revision.is_none() && !refuse_outage && max_delete.is_none();
         let mut backoff = ConflictBackoff::new(options.connection.timeout);
         loop {
             match self.clone().submit_as(base.take(), None, client, options.format()).await {
@@ -76,7 +73,7 @@ impl ChangeRequest {
         client: &Client,
         format: Format,
     ) -> Result<Outcome, Failure> {
-        let waits = self.change_options.wait.is_some() || self.change_options.drain.is_some();
+        let waits = self.change_options.wait.is_some();
         let edit = waits.then(|| OwnEdit::new(&base.document, &self.document, edit));
         self.submit_as(Some(base), edit.as_ref(), client, format).await
     }
@@ -90,33 +87,17 @@ impl ChangeRequest {
     ) -> Result<Outcome, Failure> {
         self.change_options.validate()?;
         super::placeholders::refuse(client, &self.document).await?;
+        let drain_time = self.change_options.drain.filter(|time| !time.is_zero());
+        match base {
+            _ if drain_time.is_none() => {}
+            Some(base) => drain::check(base, &self.document)?,
+            None => drain::check(&self.fetch_leaders_revision(client).await?, &self.document)?,
+        }
         let checked_revision = self.confirm(client, base).await?;
         self.expected_revision = self.expected_revision.or(checked_revision);
         let dry_run = self.change_options.dry_run;
         let wait = Wait::prepare(client, &self.change_options).await?;
-        let drained = match self.change_options.drain.filter(|_| !dry_run) {
-            Some(timeout) => {
-                drain_before_removal::drain_removed_real_servers(client, &self, timeout).await?
-            }
-            None => None,
-        };
-        let drain_revision = drained.as_ref().map(|it| it.revision);
-        self.expected_revision = drain_revision.or(self.expected_revision);
-        let (mut response, trial) = match drained.zip(edit) {
-            None => self.send(client).await?,
-            Some((drained, edit)) => {
-                match drained.complete_edit(client, edit, &self.change_options).await {
-                    Err(failure) if failure.exit_code == Exit::Conflict => {
-                        return Ok(failed_after_commit(String::new(), &failure));
-                    }
-                    result => result?,
-                }
-            }
-        };
-        if drain_revision == Some(response.confirms) {
-            // Do not warn about confirming this command's own drain revision.
-            response.confirms = 0;
-        }
+        let (response, trial) = self.send(client).await?;
         let mode = if dry_run { RunMode::DryRun } else { RunMode::Commit };
         let json = Json { trial: trial.clone(), ..result_json(&response, mode) };
         let pending_note =
@@ -129,11 +110,16 @@ impl ChangeRequest {
                 // The command is repeated while its first run still awaits confirmation.
                 (Some(trial), true) => trial.back_to,
                 (None, true) => response.revision,
-                (_, false) => drain_revision.unwrap_or(response.revision).saturating_sub(1),
+                (_, false) => response.revision.saturating_sub(1),
             };
             if let Err(failure) = wait.run(client, base, response.revision, edit).await {
                 return Ok(failed_after_commit(stdout, &failure));
             }
+        }
+        if let Some(time) = drain_time.filter(|_| !dry_run)
+            && let Err(failure) = drain::wait(client, &response, time).await
+        {
+            return Ok(failed_after_commit(stdout, &failure));
         }
         Ok(Outcome::success(stdout).with_exit_code(if pending {
             Exit::ChangesPending
@@ -167,7 +153,7 @@ pub(crate) fn render_result(response: &v1::ApplyResponse, mode: RunMode) -> Stri
     for change in changes {
         text += &format!("  {change}\n");
     }
-    text + &warnings
+    text + &pools::drain_notes(&response.draining) + &warnings
 }
 
 pub(crate) fn collect_warnings(response: &v1::ApplyResponse) -> Vec<String> {

@@ -22,7 +22,7 @@ Examples:
   lvsctl realserver add 192.168.3.4 --pool web
   lvsctl realserver set 192.168.3.3 --weight 0             no new connections
   lvsctl realserver set 192.168.3.3:80 --weight 3 --pool web
-  lvsctl realserver remove 192.168.3.3 --drain 10m         after its connections have ended";
+  lvsctl realserver remove 192.168.3.3 --drain 10m         and wait until its connections have ended";
 
 /// Add, change or remove one real server.
 #[derive(Debug, clap::Subcommand)]

@@ -141,6 +141,7 @@ async fn submit_document(
         unverified_author: local_author(),
         dry_run: false,
         request_id: id.clone(),
+        drain_ms: None,
     };
     client
         .call_mutating(Retry::for_request_id(&id), request, async |control, request| {

@@ -73,6 +73,7 @@ impl Override {
                 message: self.message.clone(),
                 unverified_author: local_author(),
                 refuse_outage,
+                allow_unknown: false,
             };
             client
                 .call_mutating(Retry::Idempotent, request, async |control, request| {

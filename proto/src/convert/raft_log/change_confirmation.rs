@@ -40,8 +40,9 @@ pub(super) fn encode_confirmation_update(
     let update = match update.clone() {
         ConfirmationUpdate::Left(left_ms) => Wire::Left(left_ms),
         ConfirmationUpdate::Confirmed { author } => Wire::Confirmed(author),
-        ConfirmationUpdate::TakenBack { author, why, unix_ms } => {
-            Wire::TakenBack(internal::TakenBack { author, why, unix_ms })
+        ConfirmationUpdate::TakenBack { author, why, unix_ms, drain } => {
+            let drain_ms = super::removals::encode_drain(drain);
+            Wire::TakenBack(internal::TakenBack { author, why, unix_ms, drain_ms })
         }
     };
     internal::ConfirmationUpdate { revision, update: Some(update) }
@@ -54,8 +55,9 @@ pub(super) fn decode_confirmation_update(
     let update = match wire.update.ok_or(DecodeError::Missing { field: "pending.update" })? {
         Wire::Left(left_ms) => ConfirmationUpdate::Left(left_ms),
         Wire::Confirmed(author) => ConfirmationUpdate::Confirmed { author },
-        Wire::TakenBack(internal::TakenBack { author, why, unix_ms }) => {
-            ConfirmationUpdate::TakenBack { author, why, unix_ms }
+        Wire::TakenBack(internal::TakenBack { author, why, unix_ms, drain_ms }) => {
+            let drain = super::removals::decode_drain(drain_ms);
+            ConfirmationUpdate::TakenBack { author, why, unix_ms, drain }
         }
     };
     Ok(Command::Confirmation { revision: wire.revision, update })

@@ -59,7 +59,7 @@ fn decode_runs(runs: Vec<internal::Run>) -> Result<Vec<Run>, DecodeError> {
     runs.into_iter().map(run).collect()
 }
 
-fn decode_index(number: u64) -> Result<usize, DecodeError> {
+pub(super) fn decode_index(number: u64) -> Result<usize, DecodeError> {
     usize::try_from(number).map_err(|_| DecodeError::Field {
         field: "amendment",
         value: number.to_string(),
@@ -73,6 +73,7 @@ impl From<&Amend> for internal::Amend {
             base: amend.base,
             amendment: Some((&amend.amendment).into()),
             cleared: amend.cleared.iter().map(drain::format_target).collect(),
+            drain_ms: super::removals::encode_drain(amend.drain),
             author: amend.author.clone(),
             message: amend.message.clone(),
             unix_ms: amend.unix_ms,
@@ -86,6 +87,7 @@ pub(super) fn decode_amend(wire: internal::Amend) -> Result<Amend, DecodeError> 
         base: wire.base,
         amendment: decode_delta(wire.amendment.ok_or(missing)?)?,
         cleared: wire.cleared.iter().map(|it| drain::parse_target(it)).collect::<Result<_, _>>()?,
+        drain: super::removals::decode_drain(wire.drain_ms),
         author: wire.author,
         message: wire.message,
         unix_ms: wire.unix_ms,

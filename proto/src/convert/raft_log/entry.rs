@@ -7,7 +7,9 @@ use prost::Message as _;
 
 use super::common_types::{EXPECTED_FLEET_ID, decode_all, parse_field};
 use super::error::{DecodeError, check_feature_level};
-use super::{adaptive_policy, change_confirmation, document_delta, drain, operators, overrides};
+use super::{
+    adaptive_policy, change_confirmation, document_delta, drain, operators, overrides, removals,
+};
 use crate::convert::document;
 use crate::internal::v1 as internal;
 
@@ -129,6 +131,7 @@ fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
         Command::Observed(facts) => {
             Wire::Observed(internal::Facts { facts: facts.iter().map(Into::into).collect() })
         }
+        Command::EndRemovals(ended) => Wire::EndRemovals(removals::encode_ids(ended)),
         Command::Adapt(step) => Wire::Adapt(adaptive_policy::encode_step(*step)),
         Command::SetDown { node, is_down: true } => Wire::DirectorDown(node.0),
         Command::SetDown { node, is_down: false } => Wire::DirectorBack(node.0),
@@ -248,6 +251,7 @@ fn decode_command(
             unix_ms: wire.unix_ms,
         },
         Wire::RevokeToken(id) => Command::RevokeToken { id },
+        Wire::EndRemovals(wire) => Command::EndRemovals(removals::decode_ids(wire)?),
         Wire::Adapt(wire) => Command::Adapt(adaptive_policy::decode_step(wire)?),
         Wire::DirectorDown(id) => Command::SetDown { node: NodeId(id), is_down: true },
         Wire::DirectorBack(id) => Command::SetDown { node: NodeId(id), is_down: false },

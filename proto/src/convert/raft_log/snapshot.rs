@@ -14,7 +14,7 @@ use super::common_types::{EXPECTED_ADDRESS, EXPECTED_FLEET_ID, decode_all, parse
 use super::error::{DecodeError, check_feature_level};
 use super::{
     adaptive_policy, change_confirmation, document_delta, drain, events, key_rotation, operators,
-    overrides, recent_changes, route_reports, tokens,
+    overrides, recent_changes, removals, route_reports, tokens,
 };
 use crate::convert::document;
 use crate::convert::stored::{cluster_version, full_history};
@@ -71,6 +71,7 @@ pub(super) fn snapshot_without_history(parts: Parts) -> internal::Snapshot {
         health: parts.health.iter().map(Into::into).collect(),
         suspects: parts.suspects.iter().map(Into::into).collect(),
         discovered: parts.discovered.iter().map(Into::into).collect(),
+        removals: parts.removals.iter().map(removals::to_snapshot).collect(),
         removed_addresses: parts.removed_addresses.iter().map(ToString::to_string).collect(),
         amended,
         cluster_version,
@@ -184,6 +185,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
         health: decode_all(snapshot.health, TryInto::try_into)?,
         suspects: decode_all(snapshot.suspects, TryInto::try_into)?,
         discovered: decode_all(snapshot.discovered, TryInto::try_into)?,
+        removals: decode_all(snapshot.removals, removals::from_snapshot)?,
         drains: decode_all(snapshot.drains, drain::from_snapshot)?,
         overrides: decode_all(snapshot.overrides, overrides::from_snapshot)?,
         pools_below_quorum: snapshot.pools_below_quorum,

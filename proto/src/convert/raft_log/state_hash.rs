@@ -36,6 +36,7 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
         next_id,
         reported_addresses,
         removed_addresses,
+        removals,
         readiness,
         mut health,
         suspects,
@@ -87,7 +88,7 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
                 ..empty()
             },
         ),
-        ("removed real servers", Snapshot { removed_addresses, ..empty() }),
+        ("removed real servers", Snapshot { removed_addresses, removals, ..empty() }),
         ("readiness", Snapshot { readiness, ..empty() }),
         (
             "health",

@@ -155,7 +155,12 @@ fn arb_confirmation_update() -> impl Strategy<Value = ConfirmationUpdate> {
         any::<u64>().prop_map(ConfirmationUpdate::Left),
         arb_text().prop_map(|author| ConfirmationUpdate::Confirmed { author }),
         (arb_text(), arb_text(), any::<u64>()).prop_map(|(author, why, unix_ms)| {
-            ConfirmationUpdate::TakenBack { author, why, unix_ms }
+            ConfirmationUpdate::TakenBack {
+                author,
+                why,
+                unix_ms,
+                drain: lvsmesh_core::command::RemovalDrain::Default,
+            }
         }),
     ]
 }
@@ -169,7 +174,15 @@ fn change_awaiting_confirmation(
     let (base, amendment) = (state.revision(), DocumentDelta::between(state.document(), document));
     let (author, message) = ("operator/ann".into(), "why".into());
     UnconfirmedChange {
-        amend: Amend { base, amendment, cleared: Vec::new(), author, message, unix_ms: 7 },
+        amend: Amend {
+            base,
+            amendment,
+            cleared: Vec::new(),
+            drain: lvsmesh_core::command::RemovalDrain::Default,
+            author,
+            message,
+            unix_ms: 7,
+        },
         within_ms,
         healthy_before: vec![healthy_service],
     }
@@ -226,7 +239,15 @@ fn arb_command() -> impl Strategy<Value = Command> {
             .prop_map(|(places, drain)| Command::Drain { places, drain }),
         amend.prop_map(|(before, after, base, author, unix_ms)| {
             let (amendment, message) = (DocumentDelta::between(&before, &after), "why".to_owned());
-            Command::Amend(Amend { base, amendment, cleared: Vec::new(), author, message, unix_ms })
+            Command::Amend(Amend {
+                base,
+                amendment,
+                cleared: Vec::new(),
+                drain: lvsmesh_core::command::RemovalDrain::Default,
+                author,
+                message,
+                unix_ms,
+            })
         }),
         apply.prop_map(|(document, expected_revision, author, message, unix_ms)| {
             Command::Apply(Apply { document, expected_revision, author, message, unix_ms })
@@ -344,8 +365,15 @@ fn arb_state() -> impl Strategy<Value = State> {
                     request: "x".into(),
                 };
                 apply(&mut state, Command::Audited { record: act.clone(), command: None });
-                let amend =
-                    Amend { base, amendment, cleared: Vec::new(), author, message, unix_ms };
+                let amend = Amend {
+                    base,
+                    amendment,
+                    cleared: Vec::new(),
+                    drain: lvsmesh_core::command::RemovalDrain::Default,
+                    author,
+                    message,
+                    unix_ms,
+                };
                 // Use a new request ID, because the same ID would be deduplicated.
                 let act = AuditRecord { request: "y".into(), ..act };
                 Command::Audited { record: act, command: Some(Box::new(Command::Amend(amend))) }

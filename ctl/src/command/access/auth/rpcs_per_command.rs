@@ -87,7 +87,7 @@ pub(super) const ALL_COMMANDS: &[CommandRpcs] = &[
     verb("export ipvsadm",     &["Get"]),
     verb("snapshot save",      &["SaveSnapshot"]),
     verb("snapshot inspect",   &[]),
-    verb("snapshot restore",   &["Get", "Apply"]),
+    verb("snapshot restore",   &["Get", "Apply", "Drain", "SetOverride"]),
     verb("upgrade status",     &["GetUpgrade"]),
     verb("upgrade finalize",   &["FinalizeUpgrade"]),
     verb("history",            &["History"]),

@@ -9,7 +9,7 @@ use lvsmesh_proto::v1;
 
 use super::wait::WaitUntil;
 use crate::client::{Client, Retry};
-use crate::command::duration::parse_duration_with_days;
+use crate::command::duration::{parse_duration_or_zero, parse_duration_with_days};
 use crate::error::{Exit, Failure};
 use crate::manifest::FileOrigin;
 
@@ -58,8 +58,9 @@ pub(crate) struct ChangeOptions {
     #[arg(long, value_name = "N")]
     pub(crate) max_delete: Option<usize>,
 
-    /// Drain real servers before removing them: wait until their connections have ended, or for at most this long.
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_days)]
+    /// Let removed real servers keep their connections for at most this long, and wait for that; 0 cuts them at once.
+    /// Default: 5m without waiting, and 0 for UDP and persistent services.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration_or_zero)]
     pub(crate) drain: Option<Duration>,
 
     /// Wait until every node has applied the revision; with `ready`, also until every real server gets traffic. `no-worse` is like `ready`, but excuses what was broken before.
@@ -70,6 +71,10 @@ pub(crate) struct ChangeOptions {
 impl ChangeOptions {
     pub(crate) fn validate(&self) -> Result<(), Failure> {
         check_message_len(&self.message)
+    }
+
+    pub(super) fn drain_ms(&self) -> Option<u64> {
+        self.drain.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
     }
 
     pub(super) fn file_revision(&self) -> Option<u64> {
@@ -123,6 +128,7 @@ impl ChangeRequest {
         let request = v1::ApplyRequest {
             document: Some(v1::Document::from(&self.document)),
             expected_revision: self.expected_revision,
+            drain_ms: self.change_options.drain_ms(),
             message: self.change_options.message,
             unverified_author: local_author(),
             dry_run: self.change_options.dry_run,

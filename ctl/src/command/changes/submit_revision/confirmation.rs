@@ -7,12 +7,9 @@ use lvsmesh_proto::v1;
 
 use super::ChangeRequest;
 use super::apply_request::file_request_prefix;
-use super::drain_before_removal::is_pending_only_for_its_drain;
 use super::removals::{MAX_UNASKED_REMOVALS, RemovalCounts};
 use crate::client::Client;
-use crate::command::changes::get::{
-    DesiredState, call_history_fresh, fetch_revision, fetch_revision_to_change,
-};
+use crate::command::changes::get::{DesiredState, fetch_revision, fetch_revision_to_change};
 use crate::command::consent::{self, shortened};
 use crate::command::operations::upgrade::fetch_upgrade_status;
 use crate::error::{Exit, Failure};
@@ -98,14 +95,10 @@ impl ChangeRequest {
             add(format!("undo changes since revision {base}, which the file is based on"), details);
         }
         if plan.confirms > 0 && options.confirm_within.is_none() {
-            let history = call_history_fresh(client, 1).await?;
-            if !history.revisions.iter().any(|it| is_pending_only_for_its_drain(&it.message)) {
-                let remedy = "run `lvsctl confirm` or `lvsctl rollback` first, or add --confirm-within to \
-                              leave both changes pending";
-                let action =
-                    format!("confirm revision {}, which awaits confirmation", plan.confirms);
-                add(action, vec![remedy.to_owned()]);
-            }
+            let remedy = "run `lvsctl confirm` or `lvsctl rollback` first, or add --confirm-within to \
+                          leave both changes pending";
+            let action = format!("confirm revision {}, which awaits confirmation", plan.confirms);
+            add(action, vec![remedy.to_owned()]);
         }
         if !plan.weakened_policy.is_empty() {
             let policy = &plan.weakened_policy;
@@ -191,6 +184,7 @@ impl ChangeRequest {
         let request = v1::PlanRequest {
             document: Some(v1::Document::from(&self.document)),
             expected_revision: self.expected_revision,
+            drain_ms: self.change_options.drain_ms(),
             clients_only: true,
             try_change,
             unverified_author: super::local_author(),

@@ -231,7 +231,7 @@ fn timeout_error(revision: u64, progress: RolloutProgress) -> Failure {
 }
 
 /// Gives the reason if revision `latest` is a rollback of the pending change.
-pub(super) async fn superseded_error(client: &Client, revision: u64, latest: u64) -> Failure {
+async fn superseded_error(client: &Client, revision: u64, latest: u64) -> Failure {
     let history = call_history_fresh(client, SEARCHED_REVISIONS).await.unwrap_or_default();
     let summary = history.revisions.iter().find(|it| it.revision == latest);
     let message = match summary.and_then(|it| rolled_back_revision(&it.message)) {

@@ -75,6 +75,7 @@ impl Undrain {
             service: filter.service.clone(),
             if_healthy: self.wait,
             refuse_outage: false,
+            allow_unknown: false,
         };
         let response = match &waiter {
             Some(waiter) => waiter.undrain_when_healthy(&client, &request).await?,

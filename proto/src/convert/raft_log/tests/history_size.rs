@@ -90,6 +90,7 @@ fn history_of_200_weight_changes_is_stored_as_small_deltas() {
             base,
             amendment,
             cleared: Vec::new(),
+            drain: lvsmesh_core::command::RemovalDrain::Cut,
             author,
             message,
             unix_ms: 0,
@@ -159,7 +160,15 @@ fn weight_change_deltas_take_less_space_than_one_full_document() {
         listed[3].weight = 7;
         let amendment = DocumentDelta::between(&document, &next);
         let (base, author, message) = (state.revision(), author.clone(), message.clone());
-        let amend = Amend { base, amendment, cleared: Vec::new(), author, message, unix_ms: 0 };
+        let amend = Amend {
+            base,
+            amendment,
+            cleared: Vec::new(),
+            drain: lvsmesh_core::command::RemovalDrain::Cut,
+            author,
+            message,
+            unix_ms: 0,
+        };
         deltas_len += apply(&mut state, Command::Amend(amend));
         document = next;
     }

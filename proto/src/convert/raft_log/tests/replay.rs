@@ -333,6 +333,16 @@ fn fleet_commands() -> Vec<BoxedStrategy<Command>> {
             .boxed(),
         Just(Command::RevokeOperator { which: "ada".into() }).boxed(),
         Just(Command::Finalize { level: LEVEL }).boxed(),
+        (1..6_u64)
+            .prop_map(|revision| {
+                let (pool, real_server) = ("web".into(), ([10, 0, 0, 1], 80).into());
+                Command::EndRemovals(vec![lvsmesh_core::command::RemovalId {
+                    pool,
+                    real_server,
+                    revision,
+                }])
+            })
+            .boxed(),
         (1..6_u64, any::<bool>())
             .prop_map(|(id, is_down)| Command::SetDown { node: NodeId(id), is_down })
             .boxed(),
@@ -396,11 +406,12 @@ const fn command_kind_index(command: &Command) -> usize {
         Command::Addresses { .. } => 30,
         Command::Adapt(_) => 31,
         Command::SetDown { .. } => 32,
+        Command::EndRemovals(_) => 33,
         Command::Finalize { .. } => COMMAND_KINDS - 1,
     }
 }
 
-const COMMAND_KINDS: usize = 34;
+const COMMAND_KINDS: usize = 35;
 
 fn three_node_fleet(version: u32) -> State {
     let mut state = State::init("blue", sample_node(1));

@@ -1,0 +1,245 @@
+//! Keeps the real servers that a change removes from a pool's list, with weight 0, until the leader ends their drains.
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::State;
+use crate::command::{RemovalDrain, RemovalId};
+use crate::events::Kind;
+use crate::model::{
+    Document, OnFailure, Pool, PoolIndex, PoolSource, RealServer, Scheduler, Service,
+};
+use crate::version::Feature;
+
+/// The kernel's timeout of an idle TCP connection.
+const DEFAULT_TCP_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// A real server that its pool no longer lists, and that is draining.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Removal {
+    pub pool: String,
+    /// Its last settings, with weight 0.
+    pub server: RealServer,
+    /// Its index among the pool's real servers. It keeps its place, because hashing schedulers depend on the order.
+    pub position: usize,
+    /// The revision that removed it.
+    pub revision: u64,
+    pub drain: RemovalDrain,
+}
+
+impl Removal {
+    #[must_use]
+    pub fn id(&self) -> RemovalId {
+        let real_server = self.server.socket_addr();
+        RemovalId { pool: self.pool.clone(), real_server, revision: self.revision }
+    }
+}
+
+/// The listed pools that have draining real servers, by name.
+pub(super) type DrainingPools = Arc<BTreeMap<String, DrainingPool>>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct DrainingPool {
+    listed: Vec<RealServer>,
+    /// The listed and the draining real servers.
+    all: Vec<RealServer>,
+    removals: BTreeMap<SocketAddr, Removal>,
+}
+
+impl DrainingPool {
+    fn new(listed: &[RealServer], mut removals: Vec<Removal>) -> Self {
+        let mut all = listed.to_vec();
+        removals.sort_by_key(|removal| removal.position);
+        for removal in &mut removals {
+            removal.position = removal.position.min(all.len());
+            all.insert(removal.position, removal.server);
+        }
+        let removals = removals.into_iter().map(|it| (it.server.socket_addr(), it)).collect();
+        Self { listed: listed.to_vec(), all, removals }
+    }
+}
+
+impl State {
+    /// Returns the removed real servers that are draining, ordered by pool and address.
+    pub fn removals(&self) -> impl Iterator<Item = &Removal> {
+        self.draining_pools.values().flat_map(|pool| pool.removals.values())
+    }
+
+    #[must_use]
+    pub fn removal(&self, pool: &str, real_server: SocketAddr) -> Option<&Removal> {
+        self.draining_pools.get(pool)?.removals.get(&real_server)
+    }
+
+    /// Whether both states have the same removals. Takes constant time for copies of one state.
+    pub(crate) fn has_same_removals(&self, other: &Self) -> bool {
+        self.draining_pools == other.draining_pools
+    }
+
+    /// Returns the drain of a change whose author has asked for `time`. Below cluster version 11, nothing drains.
+    #[must_use]
+    pub const fn removal_drain(&self, time: Option<Duration>) -> RemovalDrain {
+        if self.allows(Feature::REMOVAL_DRAIN) {
+            RemovalDrain::requested(time)
+        } else {
+            RemovalDrain::Cut
+        }
+    }
+
+    /// Returns the real servers that start to drain if `document` becomes the next revision.
+    #[must_use]
+    pub fn removals_started_by(&self, document: &Document, drain: RemovalDrain) -> Vec<Removal> {
+        let without_trials = document.without_trials();
+        let mut removals = self.removals_after(without_trials.as_ref().unwrap_or(document), drain);
+        removals.retain(|removal| removal.revision > self.revision());
+        removals
+    }
+
+    /// Returns the pools in which a count of zero does not prove that a real server has no connections, because of a
+    /// takeover. `unix_ms` is the time by the leader's wall clock.
+    ///
+    /// Without sync, a hashing scheduler inherits connections, and counts each only from its next packet. With sync, a
+    /// holder that is also a real server never counts those that it has inherited.
+    #[must_use]
+    pub fn pools_with_uncounted_connections(&self, unix_ms: u64) -> BTreeSet<&str> {
+        let document = self.document();
+        let ipvs = &document.fleet.ipvs;
+        let tcp_timeout = ipvs.timeouts.tcp.unwrap_or(DEFAULT_TCP_TIMEOUT);
+        let moves = self.events.all().filter(|event| event.kind == Kind::VipsMoved);
+        let last_moves: BTreeMap<_, _> =
+            moves.filter_map(|event| Some((event.holder_set()?, event))).collect();
+        let takeovers: BTreeMap<&String, _> = document
+            .held()
+            .filter_map(|group| Some((&group.name, *last_moves.get(&group.failover_set)?)))
+            .filter(|(_, event)| !event.from.is_empty())
+            .collect();
+        let pools = PoolIndex::new(document);
+        let may_miss_connections = |service: &&Service| {
+            let Some(takeover) = takeovers.get(&service.vip) else { return false };
+            if ipvs.sync.is_none() {
+                let age = Duration::from_millis(unix_ms.saturating_sub(takeover.unix_ms));
+                return age < tcp_timeout
+                    && !service.is_udp()
+                    && matches!(service.scheduler, Scheduler::Mh | Scheduler::Sh);
+            }
+            self.member_by_name(&takeover.node).is_some_and(|holder| {
+                let addresses = self.machine_addresses(holder);
+                let mut servers = pools.tiers(service).flat_map(|pool| self.real_servers(pool));
+                holder.is_real_server() || servers.any(|it| addresses.contains(&it.address))
+            })
+        };
+        let services = document.services.iter().filter(may_miss_connections);
+        services.flat_map(|service| pools.tiers(service)).map(|pool| pool.name.as_str()).collect()
+    }
+
+    /// Adds the draining real servers to those that `pool` lists, unless the list is that of another revision.
+    pub(super) fn with_draining_servers<'a>(
+        &'a self,
+        pool: &str,
+        listed: &'a [RealServer],
+    ) -> &'a [RealServer] {
+        let draining = self.draining_pools.get(pool).filter(|it| it.listed == listed);
+        draining.map_or(listed, |it| &it.all)
+    }
+
+    /// Returns the real servers that drain once `next` is the active document, including those that already do.
+    pub(super) fn removals_after(&self, next: &Document, drain: RemovalDrain) -> Vec<Removal> {
+        let old_pools = PoolIndex::new(self.document());
+        let old_users = LazyCell::new(|| services_by_pool(self.document()));
+        let new_users = LazyCell::new(|| services_by_pool(next));
+        let mut removals = Vec::new();
+        for pool in &next.pools {
+            let (PoolSource::Listed(listed), Some(old)) = (&pool.source, old_pools.get(&pool.name))
+            else {
+                continue;
+            };
+            let current = self.real_servers(old);
+            if current == listed.as_slice() {
+                continue;
+            }
+            // Only a service that used the pool before has connections to its real servers.
+            let old_services = old_users.get(pool.name.as_str()).map_or(&[][..], Vec::as_slice);
+            let mut services = new_users.get(pool.name.as_str()).cloned().unwrap_or_default();
+            services.retain(|new| old_services.iter().any(|old| old.listen == new.listen));
+            let kept: BTreeSet<SocketAddr> = listed.iter().map(RealServer::socket_addr).collect();
+            for (position, server) in current.iter().enumerate() {
+                if kept.contains(&server.socket_addr()) {
+                    continue;
+                }
+                let (revision, drain) = match self.removal(&pool.name, server.socket_addr()) {
+                    Some(ongoing) => (ongoing.revision, ongoing.drain),
+                    None => (self.revision() + 1, drain),
+                };
+                if services.iter().any(|service| drain.applies_to(service))
+                    && self.may_have_connections(old, server)
+                    && can_stay_beside(server, listed, next)
+                {
+                    let (pool, server) = (pool.name.clone(), RealServer { weight: 0, ..*server });
+                    removals.push(Removal { pool, server, position, revision, drain });
+                }
+            }
+        }
+        removals
+    }
+
+    /// Whether a real server may be in an IPVS table.
+    fn may_have_connections(&self, pool: &Pool, server: &RealServer) -> bool {
+        let stays_if_down = pool.on_failure == OnFailure::Drain || pool.min_healthy > 0;
+        !self.has_left(server.address) && (stays_if_down || self.is_up(pool, server))
+    }
+
+    /// Replaces the removals. Drops those whose pool has no list.
+    pub(super) fn set_removals(&mut self, removals: Vec<Removal>) {
+        let mut by_pool: BTreeMap<String, Vec<Removal>> = BTreeMap::new();
+        for removal in removals {
+            by_pool.entry(removal.pool.clone()).or_default().push(removal);
+        }
+        let pools = self.document().pools.iter().filter_map(|pool| {
+            let PoolSource::Listed(listed) = &pool.source else { return None };
+            let (name, removals) = by_pool.remove_entry(&pool.name)?;
+            Some((name, DrainingPool::new(listed, removals)))
+        });
+        self.draining_pools = Arc::new(pools.collect());
+    }
+
+    pub(super) fn end_removals(&mut self, ended: &[RemovalId]) {
+        let ended: BTreeSet<&RemovalId> = ended.iter().collect();
+        let mut remaining = Vec::new();
+        for pool in self.draining_pools.values() {
+            let mut position = 0;
+            for server in &pool.all {
+                match pool.removals.get(&server.socket_addr()) {
+                    Some(removal) if ended.contains(&removal.id()) => continue,
+                    Some(removal) => remaining.push(Removal { position, ..removal.clone() }),
+                    None => {}
+                }
+                position += 1;
+            }
+        }
+        self.set_removals(remaining);
+        self.prune_health();
+        self.prune_removed_addresses();
+    }
+}
+
+/// Whether a removed `server` does no harm in a pool with the `listed` ones. As the last one of its IP version, it
+/// would keep the VIPs of that version from using the others through tunnels.
+fn can_stay_beside(server: &RealServer, listed: &[RealServer], document: &Document) -> bool {
+    let has_same_version = |other: &RealServer| other.address.is_ipv6() == server.address.is_ipv6();
+    let is_vip = document.vips.iter().any(|group| group.addresses.contains(&server.address));
+    !is_vip && (listed.is_empty() || listed.iter().any(has_same_version))
+}
+
+/// Returns the services that use each pool, as their own or as a sorry pool.
+fn services_by_pool(document: &Document) -> BTreeMap<&str, Vec<&Service>> {
+    let pools = PoolIndex::new(document);
+    let mut users: BTreeMap<&str, Vec<&Service>> = BTreeMap::new();
+    for service in &document.services {
+        for pool in pools.tiers(service) {
+            users.entry(&pool.name).or_default().push(service);
+        }
+    }
+    users
+}
