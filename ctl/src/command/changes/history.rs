@@ -2,11 +2,13 @@
 
 mod filter;
 
+use clap::builder::ArgPredicate;
 use lvsmesh_proto::v1;
 
 use super::get::STALE_WARNING;
 use crate::client::Client;
 use crate::command::inspect::watch::WatchOption;
+use crate::command::time_range::TimeRange;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output};
@@ -16,7 +18,8 @@ use filter::HistoryFilter;
 const EXAMPLES: &str = "\
 Examples:
   lvsctl history --real-server 192.168.3.3:80    who changed this real server
-  lvsctl history --service web -n 1              the last change of a service";
+  lvsctl history --service web -n 1              the last change of a service
+  lvsctl history --since 03:00 --until 03:15     what was done then, by the local clock";
 
 /// Show the revision history and the audit log.
 ///
@@ -24,9 +27,13 @@ Examples:
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct History {
-    /// At most this many entries.
+    /// At most this many entries; 0 shows all, and is the default with --since.
     #[arg(short = 'n', long, value_name = "N", default_value_t = 20)]
+    #[arg(default_value_if("since", ArgPredicate::IsPresent, "0"))]
     limit: u32,
+
+    #[command(flatten)]
+    range: TimeRange,
 
     /// Show the audit log instead of revisions: drains, failovers, nodes, tokens and operators.
     #[arg(long)]
@@ -41,20 +48,27 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        self.range.check()?;
         let show = async |client: &Client, format| self.fetch_and_render(client, format).await;
         self.watch_option.run_or_watch(options, show).await
     }
 
     async fn fetch_and_render(&self, client: &Client, format: Format) -> Result<Outcome, Failure> {
         let mut response = self.fetch_history(client).await?;
+        response.revisions.retain(|it| self.range.contains(it.unix_ms));
+        response.acts.retain(|it| self.range.contains(it.unix_ms));
         if self.acts {
             response.revisions.clear();
         }
         let max_entries = if self.limit == 0 { usize::MAX } else { self.limit as usize };
         let is_empty = response.revisions.is_empty() && response.acts.is_empty();
-        let table = || match is_empty && self.filter.has_any_filter() {
-            true => format!("no recorded change affects {}\n", self.filter.describe_selection()),
-            false => {
+        let period = self.range.message_suffix();
+        let table = || {
+            if is_empty && self.filter.has_any_filter() {
+                format!("no recorded change affects {}{period}\n", self.filter.describe_selection())
+            } else if is_empty && self.range.is_limited() {
+                format!("no recorded change{period}\n")
+            } else {
                 render::history::render_history(&response.revisions, &response.acts, self.limit)
             }
         };
@@ -71,7 +85,8 @@ impl History {
 
     /// Fetches the history. With a filter, fetches all of it and filters on the client.
     async fn fetch_history(&self, client: &Client) -> Result<v1::HistoryResponse, Failure> {
-        let limit = if self.filter.has_any_filter() { 0 } else { self.limit };
+        let limit =
+            if self.filter.has_any_filter() || self.range.is_limited() { 0 } else { self.limit };
         let request = v1::HistoryRequest { limit };
         let history =
             client.call(request, async |control, request| control.history(request).await).await?;

@@ -1,7 +1,6 @@
 //! `lvsctl events`.
 
 mod cursor;
-mod since;
 
 use std::time::Duration;
 
@@ -13,6 +12,7 @@ use tokio_stream::StreamExt as _;
 use super::watch::{StaleNotice, is_transient};
 use crate::client::Client;
 use crate::command::changes::get::STALE_WARNING;
+use crate::command::time_range::TimeRange;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output, to_json_line, write_stdout};
@@ -30,9 +30,8 @@ pub(crate) struct Events {
     #[arg(default_value_if("since", ArgPredicate::IsPresent, "0"))]
     limit: u32,
 
-    /// Show only the events since a duration ago, such as 2h or 7d, or since a time in UTC, such as 2026-03-01T12:00.
-    #[arg(long, value_name = "WHEN", value_parser = since::parse)]
-    since: Option<u64>,
+    #[command(flatten)]
+    range: TimeRange,
 
     /// Include events that are not committed yet in JSON and YAML output, with the number 0. Tables always have them.
     #[arg(long)]
@@ -45,16 +44,19 @@ pub(crate) struct Events {
 
 impl Events {
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        self.range.check()?;
         let (client, format) = (options.client()?, options.format());
         // Scripts may rely on every event having a number.
         let include_uncommitted =
             self.uncommitted || matches!(format, Format::Table | Format::Wide);
-        let request = v1::ListEventsRequest { limit: self.limit, include_uncommitted };
+        let limit = if self.range.until.is_some() { 0 } else { self.limit };
+        let request = v1::ListEventsRequest { limit, include_uncommitted };
         let response = client
             .call(request, async |control, request| control.list_events(request).await)
             .await?;
-        let mut cursor = Cursor::new(self.since.unwrap_or(0));
+        let mut cursor = Cursor::new(self.range.since.unwrap_or(0));
         let mut events = cursor.advance(response.events);
+        events.retain(|event| self.range.contains(event.unix_ms));
         if self.limit > 0 {
             events = events.split_off(events.len().saturating_sub(self.limit as usize));
         }
@@ -66,11 +68,12 @@ impl Events {
             return Ok(Outcome::success(String::new()));
         }
         let json = events.iter().map(v1::Event::timed).collect::<Vec<_>>();
-        let text = format_output(format, &json, || match (events.is_empty(), self.since) {
-            (true, None) => "no events yet\n".to_owned(),
-            (true, Some(since)) => format!("no events since {}\n", render::time(since)),
-            (false, _) => render::events::render_events(&events, format.is_wide()),
-        })?;
+        let text =
+            format_output(format, &json, || match (events.is_empty(), self.range.is_limited()) {
+                (true, false) => "no events yet\n".to_owned(),
+                (true, true) => format!("no events{}\n", self.range.message_suffix()),
+                (false, _) => render::events::render_events(&events, format.is_wide()),
+            })?;
         let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
         Ok(Outcome { stderr, ..Outcome::success(text) })
     }
