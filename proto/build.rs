@@ -30,7 +30,8 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
         ApplyResponse.confirms FailoverResponse.only_leadership PlannedNode.routed_connections_cut RotateAuthorityResponse.renewed SetOverrideResponse.warnings \
         ListIpvsConnectionsResponse.other_sets ListIpvsResponse.groups ListIpvsResponse.other_sets \
         PlannedNode.held_connections_cut PlanResponse.simulation StatusResponse.revisions WhoAmIResponse.permissions \
-        ServiceStatus.vip StatusResponse.subnets",
+        ServiceStatus.vip StatusResponse.subnets \
+        ListIpvsConnectionsResponse.filtered ListIpvsResponse.count",
     ),
     (
         r#"skip_serializing_if = "String::is_empty""#,
@@ -53,7 +54,8 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
     ),
     (
         r#"skip_serializing_if = "std::ops::Not::not""#,
-        "NodeStatus.may_declare_down Event.uncommitted ExplainResponse.source_nat",
+        "NodeStatus.may_declare_down Event.uncommitted ExplainResponse.source_nat \
+        DrainStatus.closed ListIpvsConnectionsResponse.incomplete",
     ),
     (
         r#"serialize_with = "crate::or_default""#,

@@ -1,6 +1,7 @@
 //! This machine's local state: its identity file, the record of its kernel objects, its listening sockets, the
 //! paths that systemd hides from the agent, and pauses of IPVS sysctls.
 
+pub(crate) mod connection_scan;
 pub mod identity;
 pub(crate) mod listening_sockets;
 pub mod owned_kernel_objects;

@@ -239,9 +239,17 @@ fn last_known_leader(responses: &NodeResponses) -> Option<NodeId> {
 }
 
 fn drain_status((place, drain): (&Place, &Drain)) -> v1::DrainStatus {
-    let Drain { author, unix_ms, message, for_reboot } = drain.clone();
+    let Drain { author, unix_ms, message, for_reboot, closed } = drain.clone();
     let service = place.service.clone().unwrap_or_default();
-    v1::DrainStatus { what: place.real_server(), service, author, unix_ms, message, for_reboot }
+    v1::DrainStatus {
+        what: place.real_server(),
+        service,
+        author,
+        unix_ms,
+        message,
+        for_reboot,
+        closed,
+    }
 }
 
 fn override_status((place, override_entry): (&Place, &Override)) -> v1::OverrideStatus {

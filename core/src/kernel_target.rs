@@ -8,6 +8,7 @@
 //! A plan here is a desired state. The operations that reach it are computed in [`plan`](crate::kernel_diff).
 
 mod connection_expiry;
+pub mod connection_table;
 mod conntrack_rules;
 mod deployments;
 mod director_settings;
@@ -38,7 +39,7 @@ mod weight_explanation;
 mod weights;
 
 pub use connection_expiry::EXPIRE_NODEST_CONN;
-pub use connection_expiry::connection_expiry_warnings;
+pub use connection_expiry::{connection_expiry_warnings, expires_connections};
 pub use deployments::{UndrainOutlook, servers_still_needed};
 pub use director_settings::implied_sysctls;
 pub use directors_in_pools::{

@@ -33,6 +33,7 @@ impl Feature {
         Self::new(11, "read-only access for operator certificates that name no role");
     pub const CHECKED_NEW_SERVERS: Self =
         Self::new(11, "new real servers that wait for their first health check by default");
+    pub const CLOSED_DRAINS: Self = Self::new(11, "`lvsctl drain --then close`");
     pub const FRESH_SERVERS: Self =
         Self::new(11, "added real servers that inherit no old drain or override");
     pub const REPORTED_ADDRESSES: Self =
@@ -48,10 +49,11 @@ impl Feature {
     pub const REMOVAL_DRAIN: Self =
         Self::new(11, "removed real servers that keep their connections while they drain");
 
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::NARROW_FORWARDING,
         Self::VIEWER_BY_DEFAULT,
         Self::CHECKED_NEW_SERVERS,
+        Self::CLOSED_DRAINS,
         Self::FRESH_SERVERS,
         Self::REPORTED_ADDRESSES,
         Self::ADAPTIVE_QUORUM,

@@ -120,6 +120,42 @@ fn wait_for_ipvs_output(fleet: &Fleet, node: &str, view: &str, expected: &str) {
 }
 
 #[test]
+fn drain_counts_inherited_connections_and_closes_the_rest() {
+    let fleet = start_echo_fleet();
+    let settings = ", ipvs: { connections: keep, sync: { interface: eth0, id: 7 } }";
+    let _output = apply_and_wait(&fleet, &reference_document_with(settings, "scheduler: rr, "));
+    wait_for_ipvs_output(&fleet, LVS_1.0, "daemon", "master sync daemon");
+    wait_for_ipvs_output(&fleet, LVS_2.0, "daemon", "backup sync daemon");
+    let lvsctl = |line: &str| fleet.ctl.run(&Vec::from_iter(line.split(' ')));
+    let on_rs_1 = Some(RS_1.1.octets()[3]);
+    let (_inherited, servers) = open_six_connections(&fleet);
+    let count = servers.iter().filter(|server| **server == on_rs_1).count();
+    eventually("the standby has those of rs-1", Duration::from_secs(30), || {
+        let listing =
+            lvsctl(&format!("ipvs conns --node {} --real-server {}", LVS_2.0, RS_1.0)).out;
+        (listing.matches("ESTABLISHED").count() == count).then_some(())
+    });
+    fleet.ctl.fail_over(&["--to", LVS_2.0]);
+    fleet.wait_until_held_by(LVS_2.0);
+
+    let drain = format!("drain {} --wait --deadline 5s", RS_1.0);
+    let waited = lvsctl(&drain);
+    assert!(waited.err.contains("connections remain after 5s"), "{}", waited.err);
+    assert!(waited.err.contains(&format!(": {count} connection")), "{}", waited.err);
+
+    let undrain = format!("undrain {} --wait", RS_1.0);
+    let _output = lvsctl(&undrain).expect_success();
+    let (mut own, servers) = open_six_connections(&fleet);
+    let output = lvsctl(&format!("{drain} --then close")).expect_success();
+    assert!(output.contains("taken out of the IPVS table"), "{output}");
+    let others =
+        Vec::from_iter(servers.into_iter().map(|server| server.filter(|_| server != on_rs_1)));
+    assert_eq!(own.probe_servers(), others, "only the connections of rs-1 have ended");
+    let _output = lvsctl(&undrain).expect_success();
+    drop(open_six_connections(&fleet));
+}
+
+#[test]
 fn connections_survive_failover_with_sync_and_sync_role_follows_holder() {
     let mut fleet = start_echo_fleet();
     let settings = ", ipvs: { connections: keep, sync: { interface: eth0, id: 7 }, timeouts: { tcp: 3600s }, \

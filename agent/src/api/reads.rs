@@ -1,6 +1,7 @@
 //! Requests for the fleet's state and for a node's kernel.
 
 pub(crate) mod backup;
+pub(crate) mod connections;
 pub(crate) mod diagnostics;
 pub(crate) mod events;
 pub(crate) mod explain_weights;

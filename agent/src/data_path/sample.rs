@@ -2,23 +2,24 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::health::data_path::{Entry, Sample};
 use lvsmesh_core::kernel_diff::ServiceKey;
+use lvsmesh_core::kernel_target::connection_table::mark_of_template;
 use lvsmesh_core::model::Protocol;
+use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::{Connection, Connections};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 
 use crate::fleet::local::local_service_health::ProbeTemplates;
+use crate::node::connection_scan::{Budget, Coverage, scan};
 
 /// Maximum number of entries in a sample of the IPVS connection table. Each read of the file walks the table from its
 /// start, so the cost is superlinear.
 const MAX_ENTRIES: usize = 4096;
-
-/// Number of entries between checks of the cost. One read of the file returns at least as many.
-const COST_CHECK_ENTRIES: usize = 16;
 
 /// Samples the IPVS connection table (blocking). Also returns the persistence templates of probes from `sources`.
 pub(super) fn read_connection_sample(
@@ -26,7 +27,7 @@ pub(super) fn read_connection_sample(
 ) -> Option<(Sample, ProbeTemplates)> {
     let started_at = thread_system_time();
     let cost = || thread_system_time().saturating_sub(started_at);
-    build_sample(Connections::with_origin().ok()?, sources, cost)
+    Some(build_sample(Connections::with_origin().ok()?, sources, cost))
 }
 
 /// Returns the CPU time that this thread has spent in the kernel. Unlike elapsed time, it does not grow with the load.
@@ -37,19 +38,14 @@ fn thread_system_time() -> Duration {
 }
 
 fn build_sample(
-    table: impl Iterator<Item = (Connection, bool)>,
+    table: impl Iterator<Item = Result<(Connection, bool), KernelError>>,
     sources: &BTreeSet<IpAddr>,
     cost: impl Fn() -> Duration,
-) -> Option<(Sample, ProbeTemplates)> {
-    let mut sample = Sample { complete: true, ..Sample::default() };
+) -> (Sample, ProbeTemplates) {
+    let mut sample = Sample::default();
     let mut templates = ProbeTemplates::new();
-    for (count, (connection, synced)) in table.enumerate() {
-        if count == MAX_ENTRIES
-            || (count.is_multiple_of(COST_CHECK_ENTRIES) && cost() >= Sample::MAX_COST)
-        {
-            sample.complete = false;
-            break;
-        }
+    let budget = Budget { entries: MAX_ENTRIES, time: Sample::MAX_COST };
+    let coverage = scan(table, budget, &cost, |(connection, synced)| {
         let Connection { protocol, client, virtual_address, destination, state, expires, .. } =
             connection;
         // A synced connection is evidence about another director.
@@ -63,19 +59,18 @@ fn build_sample(
                     address,
                     port: virtual_address.port(),
                 },
-                (_, IpAddr::V4(mark)) => ServiceKey::Mark { ipv6: false, mark: mark.to_bits() },
-                (_, IpAddr::V6(mark)) => {
-                    ServiceKey::Mark { ipv6: true, mark: (mark.to_bits() >> 96).try_into().ok()? }
-                }
+                (_, mark) => mark_of_template(mark),
             };
             templates
                 .entry((key, destination.ip()))
                 .or_default()
                 .push(Instant::now() + Duration::from_secs(expires));
         }
-    }
+        ControlFlow::Continue(())
+    });
+    sample.complete = matches!(coverage, Ok(Coverage::Complete));
     sample.cost = cost();
-    Some((sample, templates))
+    (sample, templates)
 }
 
 #[cfg(test)]
@@ -99,9 +94,9 @@ mod tests {
                 expires: 900,
                 engine: None,
             };
-            (connection, false)
+            Ok((connection, false))
         };
-        build_sample((1..=size).map(read_entry), &BTreeSet::new(), || cost.get()).unwrap().0
+        build_sample((1..=size).map(read_entry), &BTreeSet::new(), || cost.get()).0
     }
 
     #[test]

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::reports::connection_count::list_with_inherited;
 use crate::fleet::reports::node_status::reported_set_holder;
 use crate::fleet::sets::held_sets::groups_by_ipvs_service;
 use crate::lease::Tenure;
@@ -49,7 +50,7 @@ pub(super) async fn servers_in_use(
 ) -> Option<BTreeSet<SocketAddr>> {
     let is_holder = matches!(*fleet.lease.tenure.borrow(), Tenure::Holding { .. });
     let listing = match Ipvs::open().await {
-        Ok(mut ipvs) if is_holder => ipvs.list().await.ok()?,
+        Ok(mut ipvs) if is_holder => list_with_inherited(fleet, &mut ipvs).await?,
         // Without IPVS support, a fleet has no holder and no connections.
         Err(KernelError::IpvsMissing) if fleet.find_holder().await.is_none() => {
             return Some(BTreeSet::new());
@@ -74,7 +75,7 @@ pub(super) async fn servers_in_use(
         let is_udp = matches!(service, ServiceKey::Address { protocol: Protocol::Udp, .. });
         counters.active > 0 || (is_udp && counters.inactive > 0)
     });
-    let mut used: BTreeSet<SocketAddr> = used.map(|((_, server), _)| server).collect();
+    let mut used: BTreeSet<SocketAddr> = used.flat_map(|((service, server), _)| service.listed_as(server)).collect();
     for (holder, keys) in elsewhere {
         remote.entry(holder).or_default().extend(keys);
     }
@@ -152,7 +153,8 @@ fn routed_services_by_director(fleet: &FleetHandle) -> Option<ServicesByDirector
     Some(others)
 }
 
-/// Returns the real servers that the directors have connections to in the given services.
+/// Returns the real servers that the directors have connections to in the given services. Their counters are
+/// complete, because a director that is a real server forwards no routed group, and gets no sync with named sets.
 async fn servers_in_use_on_other_directors(
     fleet: &FleetHandle,
     services: &ServicesByDirector,
@@ -167,7 +169,7 @@ async fn servers_in_use_on_other_directors(
     let tables = others.values().map(async |member| {
         let (mut control, request) = (
             fleet.channels.control_client(*member),
-            v1::ListIpvsRequest { node: member.name.clone() },
+            v1::ListIpvsRequest { node: member.name.clone(), count_connections: false },
         );
         Some(
             timeout(fleet.timeouts.answer, control.list_ipvs(context.request(request)))

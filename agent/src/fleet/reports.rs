@@ -1,5 +1,6 @@
 //! What the nodes report about themselves, and what follows from their reports for the fleet.
 
+pub(crate) mod connection_count;
 pub(crate) mod director_differences;
 pub(crate) mod failure_impact;
 pub(crate) mod fitness_report;

@@ -6,10 +6,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::kernel_diff::ServiceKey;
+use lvsmesh_core::kernel_diff::{Counters, ServiceKey};
 use lvsmesh_core::kernel_target::service_names_by_key;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
+use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::{Ipvs, Listing, Statistics};
 use tokio::time::Instant;
 
@@ -33,6 +34,31 @@ struct TrafficSnapshot {
     services: BTreeMap<String, Statistics>,
     /// Keyed by service name and real server address.
     real_servers: BTreeMap<(String, SocketAddr), RealServerCounters>,
+    /// `None` until the counters have been read.
+    connection_table: Option<ConnectionTable>,
+}
+
+/// The size of the connection table. The entries are summed over the real servers of all services, also foreign ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ConnectionTable {
+    active: u64,
+    inactive: u64,
+    templates: u64,
+    buckets: u32,
+}
+
+impl ConnectionTable {
+    fn new(listing: &Listing, buckets: u32) -> Self {
+        let sum = |count: fn(&Counters) -> u32| {
+            listing.counters.values().map(|it| u64::from(count(it))).sum()
+        };
+        Self {
+            active: sum(|it| it.active),
+            inactive: sum(|it| it.inactive),
+            templates: sum(|it| it.persistent),
+            buckets,
+        }
+    }
 }
 
 /// Counters and weight of a real server within one service.
@@ -60,16 +86,19 @@ impl Traffic {
         if last_read_at.is_some_and(|last_read_at| last_read_at.elapsed() < CACHE_TTL) {
             return;
         }
-        let listing = match Ipvs::open().await {
-            Ok(mut ipvs) => ipvs.list().await,
-            Err(error) => Err(error),
+        let read = async {
+            let mut ipvs = Ipvs::open().await?;
+            Ok::<_, KernelError>((ipvs.list().await?, ipvs.info().await?))
         };
-        match listing {
-            Ok(listing) => self.store(TrafficSnapshot::aggregate(
-                &listing,
-                &service_names_by_key(state),
-                self.max_real_servers,
-            )),
+        match read.await {
+            Ok((listing, info)) => self.store(TrafficSnapshot {
+                connection_table: Some(ConnectionTable::new(&listing, info.connection_table_size)),
+                ..TrafficSnapshot::aggregate(
+                    &listing,
+                    &service_names_by_key(state),
+                    self.max_real_servers,
+                )
+            }),
             Err(error) => tracing::debug!(error = chain(&error), "cannot read the IPVS counters"),
         }
         *last_read_at = Some(Instant::now());
@@ -81,6 +110,18 @@ impl Traffic {
 
     fn snapshot(&self) -> Arc<TrafficSnapshot> {
         Arc::clone(&self.snapshot.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn table_entry_samples(&self) -> Vec<Sample> {
+        let Some(table) = self.snapshot().connection_table else { return Vec::new() };
+        [("active", table.active), ("inactive", table.inactive), ("template", table.templates)]
+            .map(|(kind, entries)| new_sample(vec![("kind", kind.to_owned())], entries))
+            .into()
+    }
+
+    pub(super) fn table_bucket_samples(&self) -> Vec<Sample> {
+        let table = self.snapshot().connection_table;
+        Vec::from_iter(table.map(|table| new_sample(Vec::new(), table.buckets.into())))
     }
 
     pub(super) fn service_samples(&self, value: fn(&Statistics) -> u64) -> Vec<Sample> {
@@ -195,7 +236,7 @@ fn direction_samples(labels: &Labels, (from_clients, to_clients): (u64, u64)) ->
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_core::kernel_diff::{Counters, Destination, Method, ServiceSpec, VirtualService};
+    use lvsmesh_core::kernel_diff::{Destination, Method, ServiceSpec, VirtualService};
     use lvsmesh_core::model::Protocol;
 
     use super::*;
@@ -233,6 +274,20 @@ mod tests {
             listing.counters.insert((service_key(last), real_server), connections);
         }
         listing
+    }
+
+    #[test]
+    fn connection_table_includes_the_entries_of_foreign_services() {
+        let traffic = Traffic::new(0);
+        assert_eq!(traffic.table_bucket_samples(), [], "not read yet");
+        let mut listing = sample_listing();
+        listing.counters.values_mut().for_each(|it| (it.inactive, it.persistent) = (2, 3));
+        let connection_table = Some(ConnectionTable::new(&listing, 4096));
+        traffic.store(TrafficSnapshot { connection_table, ..TrafficSnapshot::default() });
+        let entries = [("active", 3), ("inactive", 6), ("template", 9)]
+            .map(|(kind, entries)| new_sample(vec![("kind", kind.to_owned())], entries));
+        assert_eq!(traffic.table_entry_samples(), entries);
+        assert_eq!(traffic.table_bucket_samples(), [new_sample(Vec::new(), 4096)]);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local::local_service_health::ProbeTemplates;
+use crate::fleet::reports::connection_count::count_connections;
 use crate::fleet::sets::held_sets::groups_by_ipvs_service;
 use crate::node::owned_kernel_objects::OwnerRecord;
 
@@ -31,11 +32,23 @@ pub(crate) struct KernelReader {
 ///
 /// [`CallError::NoIpvs`] if this kernel has no IPVS.
 pub(crate) async fn read(kernel: &KernelReader) -> Result<v1::ListIpvsResponse, CallError> {
+    read_table(kernel, false).await
+}
+
+/// Like [`read`]. With `counts_connections`, also reports the connections that the counters miss.
+pub(crate) async fn read_table(
+    kernel: &KernelReader,
+    counts_connections: bool,
+) -> Result<v1::ListIpvsResponse, CallError> {
     let to_call_error = |error| map_kernel_error(&kernel.fleet, "read the IPVS table", error);
     let mut ipvs = Ipvs::open().await.map_err(to_call_error)?;
     let info = ipvs.info().await.map_err(to_call_error)?;
     let mut listing = ipvs.list().await.map_err(to_call_error)?;
     subtract_probe_templates(&mut listing, &kernel.probe_templates.borrow());
+    let count = match counts_connections {
+        true => Some(count_connections(&kernel.fleet, &mut ipvs, &listing).await),
+        false => None,
+    };
     let owned = kernel.owner_record.load().map(|owned| owned.services).unwrap_or_default();
     let (major, minor, patch) = info.version;
     let state = kernel.fleet.applied_state();
@@ -47,6 +60,7 @@ pub(crate) async fn read(kernel: &KernelReader) -> Result<v1::ListIpvsResponse, 
         services: services_to_proto(&listing, &owned),
         other_sets: kernel.fleet.other_set_names(),
         groups: groups.iter().map(|(key, vip)| (key.to_string(), vip.name.clone())).collect(),
+        count: count.transpose().map_err(to_call_error)?,
     })
 }
 

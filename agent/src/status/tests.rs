@@ -177,7 +177,7 @@ fn drained_real_server_produces_no_warning() {
     let mut fleet = TestFleet::new();
     let place = Place::all_ports(ip(3));
     let (author, message) = ("operator/ann".into(), "new kernel".into());
-    let drain = Drain { author, unix_ms: 1, message, for_reboot: false };
+    let drain = Drain { author, unix_ms: 1, message, for_reboot: false, closed: false };
     fleet.apply_command(Command::Drain { places: vec![place], drain: Some(drain) });
     let status = build_status(&fleet, &healthy_responses(&fleet));
     let drained = &status.services[0].real_servers[0];

@@ -102,7 +102,11 @@ async fn read_director_tables(kernel: &KernelReader) -> Vec<DirectorTable> {
             &member.name,
             async || ipvs_table::read(kernel).await,
             async |mut control, node| {
-                control.list_ipvs(context.request(v1::ListIpvsRequest { node })).await
+                control
+                    .list_ipvs(
+                        context.request(v1::ListIpvsRequest { node, count_connections: false }),
+                    )
+                    .await
             },
         );
         let table = read.await.map(|response| response.services).map_err(|error| error.to_string());

@@ -339,6 +339,7 @@ mod tests {
             unix_ms: 1,
             message: String::new(),
             for_reboot: false,
+            closed: false,
         };
         let places = vec![Place::all_ports(ip(3))];
         fleet.apply_command(Command::Drain { places, drain: Some(drain) });

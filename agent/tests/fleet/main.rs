@@ -409,7 +409,7 @@ async fn ipvs_requests_are_forwarded_to_the_named_node() {
         let service = Some(v1::IpvsService { mark: 99, ..v1::IpvsService::default() });
         [
             control
-                .list_ipvs(v1::ListIpvsRequest { node: node() })
+                .list_ipvs(v1::ListIpvsRequest { node: node(), count_connections: false })
                 .await
                 .map(|response| response.into_inner().node),
             control
@@ -429,7 +429,10 @@ async fn ipvs_requests_are_forwarded_to_the_named_node() {
                 .await
                 .map(|response| response.into_inner().node),
             match control
-                .list_ipvs_connections(v1::ListIpvsConnectionsRequest { node: node() })
+                .list_ipvs_connections(v1::ListIpvsConnectionsRequest {
+                    node: node(),
+                    filter: None,
+                })
                 .await
             {
                 Ok(chunks) => chunks.into_inner().message().await.map(|chunk| chunk.unwrap().node),

@@ -71,12 +71,24 @@ pub struct Drain {
     pub message: String,
     /// Whether the machine drained itself at shutdown. It then undrains itself when it is up again.
     pub for_reboot: bool,
+    /// Whether the remaining connections were ended, by taking the real server out of the IPVS table.
+    pub closed: bool,
+}
+
+impl Drain {
+    /// The words with which the description of a closed drain begins.
+    pub(crate) const CLOSED: &str = "drained and closed";
+
+    /// Returns `drained`, or `drained and closed`.
+    pub(crate) const fn participle(&self) -> &'static str {
+        if self.closed { Self::CLOSED } else { "drained" }
+    }
 }
 
 impl fmt::Display for Drain {
     /// Example: `drained by operator/ann: new kernel`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "drained by {}", self.author)?;
+        write!(f, "{} by {}", self.participle(), self.author)?;
         if self.message.is_empty() { Ok(()) } else { write!(f, ": {}", self.message) }
     }
 }

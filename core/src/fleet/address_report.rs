@@ -204,8 +204,13 @@ mod tests {
         let mut node = Node::with_pool([2]);
         node.report(0, [2]).unwrap();
         let places = vec![Place::all_ports(ip(2))];
-        let drain =
-            Drain { author: "ann".into(), unix_ms: 0, message: String::new(), for_reboot: false };
+        let drain = Drain {
+            author: "ann".into(),
+            unix_ms: 0,
+            message: String::new(),
+            for_reboot: false,
+            closed: false,
+        };
         node.commit(Command::Drain { places: places.clone(), drain: Some(drain) });
         assert_eq!(node.report(1000, []), None);
         node.commit(Command::Drain { places, drain: None });

@@ -21,6 +21,14 @@ pub(super) fn expires_connections_by_default(document: &Document) -> bool {
         && document.services.iter().any(|service| !service.one_packet)
 }
 
+/// Whether directors end the connections of a real server that leaves the IPVS table. Otherwise those hang.
+#[must_use]
+pub fn expires_connections(document: &Document) -> bool {
+    expires_connections_by_default(document)
+        || document.fleet.ipvs.sysctls.effective().get(EXPIRE_NODEST_CONN) == Some(&1)
+        || implied_sysctls(document).iter().any(|(name, _)| *name == EXPIRE_NODEST_CONN)
+}
+
 /// Whether `service` removes a real server of `pool` as soon as it leaves its discovery source, instead of draining it.
 ///
 /// Persistent clients ignore weight 0, unless `expire_quiescent_template` is set. That sysctl would also move them off
@@ -43,9 +51,7 @@ pub(super) fn removes_unlisted_servers(
 #[must_use]
 pub fn connection_expiry_warnings(current: &Document, document: &Document) -> Vec<String> {
     let mut warnings = Vec::new();
-    let is_set_already = expires_connections_by_default(current)
-        || current.fleet.ipvs.sysctls.effective().get(EXPIRE_NODEST_CONN) == Some(&1)
-        || implied_sysctls(current).iter().any(|(name, _)| *name == EXPIRE_NODEST_CONN);
+    let is_set_already = expires_connections(current);
     if !current.services.is_empty() && !is_set_already && expires_connections_by_default(document) {
         warnings.push(format!(
             "fleet.ipvs.sysctls: {EXPIRE_NODEST_CONN} is set to 1 by default. Connections to a removed real server are \

@@ -112,6 +112,7 @@ impl Remedy {
 ///   do not count, because they get no new connections.
 /// - A real server that has never been checked is up, unless `new_servers` makes it wait.
 /// - A real server that has left its list or its discovery source is omitted if the service does not drain it.
+/// - A real server whose drain is closed is never in the IPVS table.
 /// - Overrides take precedence over the document's weight and the health check.
 pub(super) fn assess_real_servers<'a>(
     lookup: &mut LookupCache<'a>,
@@ -254,6 +255,9 @@ pub(super) fn assess_real_servers<'a>(
         for index in forced_down {
             (assessments[index].serving, assessments[index].real_server.weight) = (true, 0);
         }
+    }
+    for assessment in &mut assessments {
+        assessment.serving &= !assessment.inputs.drain.is_some_and(|(_, drain)| drain.closed);
     }
     assessments
 }

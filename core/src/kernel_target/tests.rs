@@ -4,8 +4,10 @@
 mod checks;
 mod combined;
 mod connection_expiry;
+mod connection_table;
 mod deployments;
 mod directors_in_pools;
+mod drains;
 mod exclusion;
 mod failover_sets;
 mod found_services;
@@ -144,31 +146,6 @@ impl TestFleet {
             message: String::new(),
             unix_ms: 0,
         }));
-    }
-
-    fn drain(&mut self, last_octet: u8) {
-        self.set_drained(last_octet, None, true);
-    }
-
-    fn undrain(&mut self, last_octet: u8) {
-        self.set_drained(last_octet, None, false);
-    }
-
-    fn drain_for_service(&mut self, last_octet: u8, service: &str) {
-        self.set_drained(last_octet, Some(service), true);
-    }
-
-    fn undrain_for_service(&mut self, last_octet: u8, service: &str) {
-        self.set_drained(last_octet, Some(service), false);
-    }
-
-    fn set_drained(&mut self, last_octet: u8, service: Option<&str>, drained: bool) {
-        let service = service.map(ToOwned::to_owned);
-        let places = vec![Place { service, ..Place::all_ports(ip(last_octet)) }];
-        let message = "new kernel".to_owned();
-        let author = "operator/ann".to_owned();
-        let drain = drained.then_some(Drain { author, unix_ms: 0, message, for_reboot: false });
-        self.run_command(Command::Drain { places, drain });
     }
 
     /// Overrides the real server, or clears its override if `verdict` is `None`.

@@ -276,10 +276,10 @@ fn explain_real_server(
 
 /// Formats a drain, for example `drained by operator/ann at 2026-03-01T12:00:00Z: new kernel`.
 fn describe_drain(drain: &Drain, service: Option<&str>) -> String {
-    let Drain { author, unix_ms, message, for_reboot: _ } = drain;
+    let Drain { author, unix_ms, message, .. } = drain;
     let scope = service.map_or_else(String::new, |service| format!(" only for service {service}"));
     let message_suffix = if message.is_empty() { String::new() } else { format!(": {message}") };
-    format!("drained{scope} by {author} at {}{message_suffix}", text::time(*unix_ms))
+    format!("{}{scope} by {author} at {}{message_suffix}", drain.participle(), text::time(*unix_ms))
 }
 
 fn explain_override(active_override: &Override, target: &str) -> ExplanationStep {

@@ -63,7 +63,13 @@ fn inputs_decide_whether_route_is_ready_spare_or_withdrawn() {
     use Announcement::{Ready, Spare, Withdrawn};
     let (table, drain) = (
         healthy_table(),
-        Drain { author: "ann".into(), unix_ms: 0, message: String::new(), for_reboot: false },
+        Drain {
+            author: "ann".into(),
+            unix_ms: 0,
+            message: String::new(),
+            for_reboot: false,
+            closed: false,
+        },
     );
     let unserved = GroupTable { served: BTreeSet::new(), ..table.clone() };
     let faulty = GroupTable { fault: Some("refused".into()), ..table.clone() };

@@ -19,7 +19,8 @@ pub(super) struct DrainsAndOverrides {
 }
 
 impl DrainsAndOverrides {
-    /// Drains `places`, or undrains them if `drain` is `None`. A reboot drain does not replace an existing drain.
+    /// Drains `places`, or undrains them if `drain` is `None`. A reboot drain replaces an existing drain only to close
+    /// it.
     pub(super) fn set_drain(
         &mut self,
         places: &[Place],
@@ -28,7 +29,7 @@ impl DrainsAndOverrides {
     ) {
         let current = &self.drains.0;
         match drain {
-            Some(drain) if drain.for_reboot => {
+            Some(drain) if drain.for_reboot && !drain.closed => {
                 let new = places.iter().filter(|place| !current.contains_key(place));
                 let new: Vec<Place> = new.cloned().collect();
                 events.emit_drain_events(current, &new, Some(drain));

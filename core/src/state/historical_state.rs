@@ -122,7 +122,9 @@ impl State {
         let mut drains = self.drains_and_overrides.drains.0.clone();
         for (index, event) in after.iter().enumerate().rev() {
             let Some(place) = drain_event_target(event) else { continue };
-            if event.kind == Kind::Drained {
+            if event.kind == Kind::Drained && event.reason.starts_with(Drain::CLOSED) {
+                drains.entry(place).and_modify(|drain| drain.closed = false);
+            } else if event.kind == Kind::Drained {
                 drains.remove(&place);
             } else if event.kind == Kind::Undrained {
                 let is_matching_drain = |it: &&&Event| {
@@ -134,7 +136,7 @@ impl State {
                     || ("somebody".to_owned(), String::new(), 0),
                     |it| (it.author.clone(), it.message.clone(), it.unix_ms),
                 );
-                let drain = Drain { author, unix_ms, message, for_reboot: false };
+                let drain = Drain { author, unix_ms, message, for_reboot: false, closed: false };
                 drains.insert(place, drain);
             }
         }

@@ -27,18 +27,22 @@ impl<T: Clone> PlaceMap<T> {
         real_server: &RealServer,
         service: Option<&str>,
     ) -> Option<(&Place, &T)> {
-        if self.0.is_empty() {
-            return None;
-        }
+        self.matching(real_server, service).last()
+    }
+
+    /// Returns the entries that match a real server, the most specific one last.
+    pub(super) fn matching(
+        &self,
+        real_server: &RealServer,
+        service: Option<&str>,
+    ) -> impl Iterator<Item = (&Place, &T)> {
         let same_address = self.0.range(Place::all_ports(real_server.address)..);
         let same_address =
-            same_address.take_while(|(place, _)| place.address == real_server.address);
-        let applies = |place: &Place| {
+            same_address.take_while(move |(place, _)| place.address == real_server.address);
+        same_address.filter(move |(place, _)| {
             place.has(real_server)
                 && (place.service.is_none() || place.service.as_deref() == service)
-        };
-        // More specific places sort later.
-        same_address.filter(|(place, _)| applies(place)).last()
+        })
     }
 
     /// Sets the value for `places`. `None` removes the entries that `places` cover.
@@ -104,6 +108,7 @@ mod tests {
             unix_ms: 1,
             message: String::new(),
             for_reboot: false,
+            closed: false,
         };
         #[rustfmt::skip]
         let cases = [
@@ -145,6 +150,7 @@ mod tests {
             unix_ms: 1,
             message: message.into(),
             for_reboot: false,
+            closed: false,
         };
         let mut drains = Drains::default();
         drains.set(&[place(3, Some(80)), place(4, None)], Some(&drain("new kernel")));
@@ -170,6 +176,7 @@ mod tests {
             unix_ms: 1,
             message: String::new(),
             for_reboot,
+            closed: false,
         };
         let (reboot_drain, operator_drain) =
             (drain("local/rs-1", true), drain("operator/ann", false));

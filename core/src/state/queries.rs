@@ -160,7 +160,9 @@ impl State {
         real_server: &RealServer,
         service: Option<&str>,
     ) -> Option<(&Place, &Drain)> {
-        self.drains_and_overrides.drains.lookup(real_server, service)
+        // A narrower drain does not undo a closed one.
+        let drains = self.drains_and_overrides.drains.matching(real_server, service);
+        drains.max_by_key(|(_, drain)| drain.closed)
     }
 
     /// Returns all active drains, ordered by address.

@@ -409,7 +409,7 @@ impl Control for MockAgent {
         let piece = |port| v1::ListIpvsConnectionsResponse {
             node: node.clone(),
             connections: vec![connection(port)],
-            other_sets: Vec::new(),
+            ..Default::default()
         };
         let pieces = tokio_stream::iter([Ok(piece(1)), Ok(piece(2))]);
         let stream: Self::ListIpvsConnectionsStream = Box::pin(pieces);

@@ -10,6 +10,7 @@ mod fleet;
 mod habits;
 mod import;
 mod long_lists;
+mod on_call;
 mod outcomes;
 mod released;
 mod script;

@@ -51,15 +51,15 @@ impl Connections {
         Self::open_file(CONNECTIONS_PATH)
     }
 
-    /// Like [`Self::open`], but pairs each connection with whether it was synced from another director. Skips
-    /// unparsable lines and stops at a read error.
+    /// Like [`Self::open`], but pairs each connection with whether it was synced from another director.
     ///
     /// # Errors
     ///
     /// [`KernelError::IpvsMissing`] if the kernel has no IPVS.
-    pub fn with_origin() -> Result<impl Iterator<Item = (Connection, bool)>, KernelError> {
-        let lines = Self::open_file(SYNC_CONNECTIONS_PATH)?.lines.lines().map_while(Result::ok);
-        Ok(lines.filter_map(|line| parse_with_origin(&line)))
+    pub fn with_origin()
+    -> Result<impl Iterator<Item = Result<(Connection, bool), KernelError>>, KernelError> {
+        let mut connections = Self::open_file(SYNC_CONNECTIONS_PATH)?;
+        Ok(std::iter::from_fn(move || connections.read_entry(parse_with_origin)))
     }
 
     fn open_file(path: &str) -> Result<Self, KernelError> {
@@ -77,13 +77,8 @@ impl Connections {
             .map_err(|error| KernelError::from_io(OPERATION, OBJECT, &error))?;
         Ok(Self { lines, is_finished: false })
     }
-}
 
-impl Iterator for Connections {
-    type Item = Result<Connection, KernelError>;
-
-    /// Reads the next connection. Blocks the thread briefly.
-    fn next(&mut self) -> Option<Self::Item> {
+    fn read_entry<T>(&mut self, parse: fn(&str) -> Option<T>) -> Option<Result<T, KernelError>> {
         if self.is_finished {
             return None;
         }
@@ -93,7 +88,7 @@ impl Iterator for Connections {
                 self.is_finished = true;
                 None
             }
-            Ok(_) => Some(parse_connection_line(&line).ok_or_else(|| KernelError::Malformed {
+            Ok(_) => Some(parse(&line).ok_or_else(|| KernelError::Malformed {
                 operation: OPERATION,
                 object: OBJECT.to_owned(),
                 detail: format!("the line `{}`", line.trim_end()),
@@ -103,6 +98,15 @@ impl Iterator for Connections {
                 Some(Err(KernelError::from_io(OPERATION, OBJECT, &error)))
             }
         }
+    }
+}
+
+impl Iterator for Connections {
+    type Item = Result<Connection, KernelError>;
+
+    /// Reads the next connection. Blocks the thread briefly.
+    fn next(&mut self) -> Option<Self::Item> {
+        self.read_entry(parse_connection_line)
     }
 }
 

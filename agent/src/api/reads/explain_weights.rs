@@ -109,7 +109,9 @@ async fn read_table(
         &member.name,
         async || ipvs_table::read(kernel).await,
         async |mut control, node| {
-            control.list_ipvs(context.request(v1::ListIpvsRequest { node })).await
+            control
+                .list_ipvs(context.request(v1::ListIpvsRequest { node, count_connections: false }))
+                .await
         },
     );
     let response = call.await.map_err(|error| error.to_string())?;

@@ -4,31 +4,22 @@
 //! once.
 
 use std::collections::BTreeSet;
-use std::pin::Pin;
 use std::sync::Arc;
 
-use futures_util::{Stream, StreamExt as _};
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::kernel_diff::restore_ipvs_table::restore;
 use lvsmesh_core::kernel_diff::{ServiceKey, Table, TableAction, VirtualService};
 use lvsmesh_core::kernel_target;
-use lvsmesh_kernel::ipvs::{Connection, Connections, Ipvs};
+use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_kernel::{Errno, KernelError};
 use lvsmesh_proto::convert::InvalidIpvsEntry;
 use lvsmesh_proto::v1;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
 
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::ipvs_table::map_kernel_error;
-
-const CONNECTIONS_PER_CHUNK: usize = 1000;
-/// Maximum number of chunks queued for a slow reader.
-const MAX_QUEUED_CHUNKS: usize = 4;
 
 /// Reads this node's IPVS timeouts and sync daemons.
 pub(crate) async fn read_ipvs_config(
@@ -160,59 +151,4 @@ fn managed_services(kernel: &KernelReader) -> BTreeSet<ServiceKey> {
         .filter(|member| member.is_director())
         .flat_map(|member| kernel_target::plan_node(&state, member.id, true).table.into_keys());
     planned.chain(recorded).collect()
-}
-
-pub(crate) type ConnectionStream =
-    Pin<Box<dyn Stream<Item = Result<v1::ListIpvsConnectionsResponse, Status>> + Send>>;
-
-/// Streams this node's IPVS connections. Sends one chunk even if there are none.
-pub(crate) fn stream_connections(fleet: &FleetHandle) -> Result<ConnectionStream, CallError> {
-    let doing = "read the IPVS connections";
-    let connections = Connections::open().map_err(|error| map_kernel_error(fleet, doing, error))?;
-    let (sender, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
-    let fleet = fleet.clone();
-    // Read the file on a blocking thread, which waits for a slow reader and exits when the reader is gone.
-    drop(tokio::task::spawn_blocking(move || {
-        let (node, other_sets) = (fleet.identity.name.clone(), fleet.other_set_names());
-        let chunk = |connections| v1::ListIpvsConnectionsResponse {
-            node: node.clone(),
-            connections,
-            other_sets: other_sets.clone(),
-        };
-        let mut pending = Vec::new();
-        for connection in connections {
-            match connection {
-                Ok(connection) => pending.push(connection_to_proto(connection)),
-                Err(error) => {
-                    let error = Status::from(map_kernel_error(&fleet, doing, error));
-                    drop(sender.blocking_send(Err(error)));
-                    return;
-                }
-            }
-            if pending.len() == CONNECTIONS_PER_CHUNK
-                && sender.blocking_send(Ok(chunk(std::mem::take(&mut pending)))).is_err()
-            {
-                return;
-            }
-        }
-        drop(sender.blocking_send(Ok(chunk(pending))));
-    }));
-    Ok(ReceiverStream::new(receiver).boxed())
-}
-
-fn connection_to_proto(connection: Connection) -> v1::IpvsConnection {
-    let (engine, engine_data) = connection.engine.unwrap_or_default();
-    v1::IpvsConnection {
-        protocol: connection.protocol,
-        client_address: connection.client.ip().to_string(),
-        client_port: u32::from(connection.client.port()),
-        virtual_address: connection.virtual_address.ip().to_string(),
-        virtual_port: u32::from(connection.virtual_address.port()),
-        destination_address: connection.destination.ip().to_string(),
-        destination_port: u32::from(connection.destination.port()),
-        state: connection.state,
-        expires_seconds: connection.expires,
-        engine,
-        engine_data,
-    }
 }

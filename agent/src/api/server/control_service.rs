@@ -12,7 +12,9 @@ use crate::api::access::{ca, operator_certificates, tokens};
 use crate::api::changes::{apply, change_trace, confirm_change, plan};
 use crate::api::members::remove_node::Removal;
 use crate::api::members::{node_down, remove_node, upgrade};
-use crate::api::reads::{backup, diagnostics, events, explain_weights, ipvs, read_desired_state};
+use crate::api::reads::{
+    backup, connections, diagnostics, events, explain_weights, ipvs, read_desired_state,
+};
 use crate::api::traffic::{drain, failover, overrides, push_pool_members};
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::status::watch_limit::WatchLimit;
@@ -43,7 +45,7 @@ implement_service!(
         type WatchEventsStream = ResponseStream<v1::WatchEventsResponse>;
         type WatchStream = ResponseStream<StatusResponse>;
         type WatchTrafficStream = ResponseStream<v1::WatchTrafficResponse>;
-        type ListIpvsConnectionsStream = ipvs::ConnectionStream;
+        type ListIpvsConnectionsStream = connections::ConnectionStream;
         type SyncPoolStream = push_pool_members::ResponseStream;
         type SaveSnapshotStream = backup::ChunkStream;
 
@@ -277,13 +279,16 @@ implement_service!(
             request: Request<v1::ListIpvsRequest>,
         ) -> Result<Response<v1::ListIpvsResponse>, Status> {
             let context = CallContext::for_idempotent_call(&request);
-            let name = request.into_inner().node;
+            let v1::ListIpvsRequest { node: name, count_connections } = request.into_inner();
             let response = self.handles.fleet.call_node(
                 &context,
                 &name,
-                async || ipvs_table::read(&self.handles.kernel_reader).await,
+                async || {
+                    ipvs_table::read_table(&self.handles.kernel_reader, count_connections).await
+                },
                 async |mut control, node| {
-                    control.list_ipvs(context.request(v1::ListIpvsRequest { node })).await
+                    let request = v1::ListIpvsRequest { node, count_connections };
+                    control.list_ipvs(context.request(request)).await
                 },
             );
             Ok(Response::new(response.await?))
@@ -292,17 +297,20 @@ implement_service!(
         async fn list_ipvs_connections(
             &self,
             request: Request<v1::ListIpvsConnectionsRequest>,
-        ) -> Result<Response<ipvs::ConnectionStream>, Status> {
+        ) -> Result<Response<connections::ConnectionStream>, Status> {
             let context = CallContext::for_idempotent_call(&request);
-            let name = request.into_inner().node;
+            let v1::ListIpvsConnectionsRequest { node: name, filter } = request.into_inner();
             let chunks = self.handles.fleet.call_node(
                 &context,
                 &name,
-                async || ipvs::stream_connections(&self.handles.fleet),
+                async || {
+                    connections::stream_connections(&self.handles.fleet, filter.as_ref()).await
+                },
                 async |mut control, node| {
-                    let request = context.request(v1::ListIpvsConnectionsRequest { node });
+                    let filter = filter.clone();
+                    let request = context.request(v1::ListIpvsConnectionsRequest { node, filter });
                     let response = control.list_ipvs_connections(request).await?;
-                    Ok(response.map(|chunks| -> ipvs::ConnectionStream { chunks.boxed() }))
+                    Ok(response.map(|chunks| -> connections::ConnectionStream { chunks.boxed() }))
                 },
             );
             let stream = chunks.await?.take_until(self.handles.shutdown.clone().cancelled_owned());

@@ -1,5 +1,6 @@
 //! `lvsctl drain` and `undrain`. A drained real server gets no new connections, regardless of its weight.
 
+mod close;
 mod undrain_outlook;
 
 use std::collections::BTreeSet;
@@ -12,6 +13,7 @@ use lvsmesh_core::kernel_target::UndrainOutlook;
 use lvsmesh_core::model::RealServer;
 use lvsmesh_core::model::{Member, Scheduler};
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
 use lvsmesh_core::vrrp::Master;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
@@ -57,6 +59,7 @@ async fn execute_drain(
 ) -> Result<v1::DrainResponse, CallError> {
     let author = context.author.as_str();
     let state = fleet.serving.state();
+    close::check_request(&state, request)?;
     let mut places = parse_targets(&state, request)?;
     let for_reboot = request.for_reboot;
     if for_reboot || context.only.is_some() {
@@ -64,6 +67,7 @@ async fn execute_drain(
     }
     let selected = select_real_servers(&state, &places, request)?;
     let mut response = v1::DrainResponse {
+        closable: state.allows(Feature::CLOSED_DRAINS),
         checked: request.undo && request.if_healthy,
         changed: Some(begins_or_ends_drain(&state, &places, &selected, request)),
         director: named_director(&state, &request.what, &places),
@@ -74,6 +78,9 @@ async fn execute_drain(
             .collect(),
         ..v1::DrainResponse::default()
     };
+    if request.close {
+        return close::close_drains(fleet, context, request, places, response).await;
+    }
     if for_reboot && is_reboot_noop(&state, &places, &selected, request.undo) {
         if let Some(node) = &context.only {
             places = restrict_to_own_addresses(&state, node, places, DrainsByOthers::Skip, author)
@@ -103,6 +110,7 @@ async fn execute_drain(
         unix_ms: unix_ms(),
         message: request.message.clone(),
         for_reboot,
+        closed: !for_reboot && close::are_closed(&state, &places),
     });
     let command = match request.undo && for_reboot {
         true => Command::Rebooted { places: places.clone() },
@@ -248,6 +256,9 @@ fn audit_description(request: &v1::DrainRequest) -> String {
     if !service.is_empty() {
         description += &format!(" --service {service}");
     }
+    if request.close {
+        description += " --then close";
+    }
     if !undo && !message.is_empty() {
         description += &format!(": {message}");
     }
@@ -323,6 +334,14 @@ enum DrainsByOthers {
     Reject,
 }
 
+fn check_own_addresses(state: &State, node: &str, places: &[Place]) -> Result<(), CallError> {
+    let addresses = state.member_by_name(node).map_or(&[][..], |member| &member.addresses);
+    match places.iter().find(|place| !addresses.contains(&place.address)) {
+        Some(place) => Err(CallError::NotOwn { node: node.to_owned(), what: place.to_string() }),
+        None => Ok(()),
+    }
+}
+
 /// Restricts a node's request to its own addresses. A node may not undo another author's drain.
 fn restrict_to_own_addresses(
     state: &State,
@@ -332,10 +351,7 @@ fn restrict_to_own_addresses(
     author: &str,
 ) -> Result<Vec<Place>, CallError> {
     let rejects = drains_by_others == DrainsByOthers::Reject;
-    let addresses = state.member_by_name(node).map_or(&[][..], |member| &member.addresses);
-    if let Some(place) = places.iter().find(|place| !addresses.contains(&place.address)) {
-        return Err(CallError::NotOwn { node: node.to_owned(), what: place.to_string() });
-    }
+    check_own_addresses(state, node, &places)?;
     let drain_by_other = |place: &Place| {
         state.drains().find(|(drained, drain)| {
             let is_affected = *drained == place || (rejects && place.covers(drained));

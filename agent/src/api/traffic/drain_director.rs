@@ -107,6 +107,7 @@ async fn drain_on_leader(
         unix_ms: unix_ms(),
         message: message.clone(),
         for_reboot: false,
+        closed: false,
     };
     let description =
         format!("drain --director {name}{}{message}", if message.is_empty() { "" } else { ": " });

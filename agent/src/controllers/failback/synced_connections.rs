@@ -6,7 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::time::Duration;
+use std::ops::ControlFlow;
+use std::time::{Duration, Instant};
 
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::failover::failback::{
@@ -22,6 +23,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::fleet::handle::FleetHandle;
+use crate::node::connection_scan::{Budget, Coverage, scan};
 use crate::transport::channels::one_line;
 
 /// A standby without counters reads up to [`MAX_ENTRIES_WITHOUT_COUNTERS`] entries.
@@ -167,15 +169,16 @@ async fn read_excerpt(
     is_wanted: impl Fn(&Connection) -> bool + Send + 'static,
 ) -> Result<Excerpt, KernelError> {
     let read = move || {
-        let mut connections = Connections::open()?;
-        let mut digests = BTreeSet::new();
-        for connection in connections.by_ref().take(limit) {
-            let connection = connection?;
+        let (started_at, mut digests) = (Instant::now(), BTreeSet::new());
+        let budget = Budget { entries: limit, time: COMPARE_TIMEOUT };
+        let visit = |connection: Connection| {
             if is_wanted(&connection) {
                 digests.insert(digest_of(&connection));
             }
-        }
-        Ok(Excerpt { digests, is_partial: connections.next().is_some() })
+            ControlFlow::Continue(())
+        };
+        let coverage = scan(Connections::open()?, budget, || started_at.elapsed(), visit)?;
+        Ok(Excerpt { digests, is_partial: coverage == Coverage::Partial })
     };
     spawn_blocking(read).await.unwrap_or_else(|error| {
         tracing::error!(%error, "reading the IPVS connections panicked");

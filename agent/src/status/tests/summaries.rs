@@ -164,7 +164,7 @@ fn drained_director_is_a_note_unless_it_still_holds() {
     let status_with_drained = |name: &str, id: NodeId| {
         let mut fleet = TestFleet::new();
         let (author, message) = ("operator/ann".into(), "new kernel".into());
-        let drain = Some(Drain { author, unix_ms: 0, message, for_reboot: false });
+        let drain = Some(Drain { author, unix_ms: 0, message, for_reboot: false, closed: false });
         fleet.apply_command(Command::DrainDirector { name: name.into(), drain });
         let mut responses = healthy_responses(&fleet);
         edit_response(&mut responses, id, |it| it.fitness.get_or_insert_default().drained = true);

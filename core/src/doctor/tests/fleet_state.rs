@@ -51,7 +51,10 @@ fn set_servers(hosts: &[u8]) -> Command {
 
 fn drain(places: Vec<Place>) -> Command {
     let (author, message) = Default::default();
-    Command::Drain { places, drain: Some(Drain { author, unix_ms: 0, message, for_reboot: false }) }
+    Command::Drain {
+        places,
+        drain: Some(Drain { author, unix_ms: 0, message, for_reboot: false, closed: false }),
+    }
 }
 
 #[test]

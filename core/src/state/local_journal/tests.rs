@@ -38,8 +38,13 @@ fn undrain_command(last_octet: u8) -> Command {
 }
 
 fn drain_command(last_octet: u8) -> Command {
-    let drain =
-        Drain { author: "ada".into(), unix_ms: 1, message: String::new(), for_reboot: false };
+    let drain = Drain {
+        author: "ada".into(),
+        unix_ms: 1,
+        message: String::new(),
+        for_reboot: false,
+        closed: false,
+    };
     Command::Drain { places: vec![Place::at(server_addr(last_octet))], drain: Some(drain) }
 }
 

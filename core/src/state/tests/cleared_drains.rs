@@ -26,8 +26,13 @@ fn change(fleet: &mut Fixture, servers: &[u8], message: &str) {
 }
 
 fn drain(fleet: &mut Fixture, places: Vec<Place>) {
-    let drain =
-        Drain { author: "ann".into(), unix_ms: 0, message: String::new(), for_reboot: false };
+    let drain = Drain {
+        author: "ann".into(),
+        unix_ms: 0,
+        message: String::new(),
+        for_reboot: false,
+        closed: false,
+    };
     fleet.apply_command(Command::Drain { places, drain: Some(drain) });
 }
 

@@ -48,6 +48,7 @@ fn any_command() -> impl Strategy<Value = Command> {
                         unix_ms: 0,
                         message: String::new(),
                         for_reboot: false,
+                        closed: false,
                     };
                     Command::Drain {
                         places: vec![Place::at(real_server)],

@@ -60,6 +60,7 @@ fn each_state_change_emits_one_event() {
             unix_ms: 5,
             message: "disk".into(),
             for_reboot: false,
+            closed: false,
         }),
     };
     let mut sorry = document(&[3, 4]);

@@ -51,6 +51,7 @@ fn as_of_reconstructs_every_recorded_state() {
             unix_ms: 0,
             message: message.into(),
             for_reboot: false,
+            closed: false,
         }),
     };
     let facts = |facts: &[Fact]| Command::Observed(facts.to_vec());

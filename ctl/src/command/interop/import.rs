@@ -159,7 +159,7 @@ impl Import {
             Self::Kernel { node, import_options } => {
                 require_vip_interface(&import_options)?;
                 let names = validated_import_settings(&import_options)?;
-                let request = v1::ListIpvsRequest { node };
+                let request = v1::ListIpvsRequest { node, count_connections: false };
                 let response = options
                     .client()?
                     .call(request, async |control, request| control.list_ipvs(request).await)

@@ -1,6 +1,8 @@
 //! `lvsctl drain` and `undrain`.
 
 mod director;
+mod finish;
+mod remaining;
 mod undrain;
 pub(crate) mod wait;
 
@@ -17,11 +19,13 @@ use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
+use finish::Ending;
 pub(crate) use undrain::Undrain;
 
 const EXAMPLES: &str = "\
 Examples:
   lvsctl drain rs-1 -m \"new kernel\" --wait     wait until its connections have ended
+  lvsctl drain rs-1 --wait --then close         end those that remain at the deadline
   lvsctl drain --self --wait                    this machine, as root
   lvsctl drain 192.168.3.3:80                   one real server, in all its pools
   lvsctl drain rs-1 --service web               for one service only
@@ -89,9 +93,20 @@ pub(crate) struct Drain {
     #[arg(long)]
     wait: bool,
 
-    /// Timeout for --wait. Exits with 8, and leaves it drained.
+    /// Timeout for --wait. Without --then, exits with 8 and leaves it drained.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_deadline, requires = "wait")]
     deadline: Duration,
+
+    /// What to do if a real server still has connections at the deadline.
+    #[arg(long, value_name = "ACTION", requires = "wait", conflicts_with = "director")]
+    then: Option<DeadlineAction>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum DeadlineAction {
+    /// Take it out of the IPVS table until `undrain`, and exit with 0. Resets its TCP connections, and moves UDP
+    /// senders and persistent clients.
+    Close,
 }
 
 fn parse_deadline(text: &str) -> Result<Duration, &'static str> {
@@ -142,7 +157,10 @@ impl Drain {
             true => REBOOT_MESSAGE.to_owned(),
             false => self.message,
         };
+        let closes = self.then == Some(DeadlineAction::Close);
         let request = v1::DrainRequest {
+            // A machine that shuts down is drained even if the fleet cannot close the drain.
+            will_close: closes && !for_reboot,
             what: target.clone(),
             undo: false,
             message: message.clone(),
@@ -163,43 +181,40 @@ impl Drain {
                     && failure.exit_code == Exit::NotFound
                     && director::exists(&client, &target).await
                 {
+                    if closes {
+                        let message = format!(
+                            "--then is for real servers, but {target} is a director in no pool"
+                        );
+                        return Err(Failure::new(Exit::Usage, message));
+                    }
                     return director::drain(&client, format, &target, message, wait_timeout).await;
                 }
                 return Err(failure);
             }
         };
-        let v1::DrainResponse {
-            real_servers: drained,
-            services,
-            mut warnings,
-            changed,
-            director,
-            ..
-        } = response;
+        if request.will_close && !response.closable {
+            let message =
+                "`--then close` needs cluster version 11, but an agent is older than 0.10.0";
+            return Err(Failure::new(Exit::Failed, message)
+                .with_hint(format!("{target} stays drained; wait for it without --then")));
+        }
+        let v1::DrainResponse { real_servers: ref drained, changed, director, .. } = response;
+        let mut warnings = response.warnings.clone();
         if may_mean_director && director.is_some_and(|director| !director.drained) {
             warnings.push(format!(
                 "{target} is drained only as a real server; to move VIPs off it, run `lvsctl drain --director {target}`"
             ));
         }
+        let mut ending = None;
         if self.wait && !drained.is_empty() {
-            let timeout = wait::wait_until_unscheduled(&client, &drained, &services, self.deadline)
-                .await
-                .map_err(|failure| Failure { details: warnings.clone(), ..failure })?;
-            let remaining = wait::wait_until_drained(&client, &drained, &services, timeout).await?;
-            if let Some(remaining) = remaining {
-                let timeout_text = text::duration(self.deadline);
-                let message = format!(
-                    "connections remain after {timeout_text}: {}",
-                    wait::format_connections(&remaining)
-                );
-                let failure =
-                    Failure { details: warnings, ..Failure::new(Exit::TimedOut, message) };
-                return Err(
-                    failure.with_hint("it stays drained; run the command again to keep waiting")
-                );
-            }
+            let close = (closes && response.closable)
+                .then(|| v1::DrainRequest { close: true, ..request.clone() });
+            let finished =
+                finish::finish(&client, &response, self.deadline, close, &mut warnings).await;
+            ending =
+                Some(finished.map_err(|failure| Failure { details: warnings.clone(), ..failure })?);
         }
-        let suffix = if self.wait { ", and has no open connections left" } else { "" };
+        let suffix = ending.map_or("", Ending::message_suffix);
         let table = || {
             if drained.is_empty() {
                 return format!("nothing changed: {target} is not in any pool\n");
@@ -212,7 +227,8 @@ impl Drain {
                 filter.command_suffix()
             )
         };
-        let text = format_output(format, &Json { real_servers: &drained, changed }, table)?;
+        let json = Json { real_servers: drained, changed, closed: ending == Some(Ending::Closed) };
+        let text = format_output(format, &json, table)?;
         Ok(Outcome::success(text).with_warnings(&warnings))
     }
 }
@@ -233,6 +249,9 @@ struct Json<'a> {
     real_servers: &'a [String],
     /// Whether a drain began or ended; `None` if the agent is too old to tell.
     changed: Option<bool>,
+    /// Whether connections remained at the deadline, and were closed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    closed: bool,
 }
 
 #[cfg(test)]
@@ -254,6 +273,9 @@ mod tests {
             ("undrain rs-1 --service web",                  true),
             ("drain --self --service web --for-reboot",     false),
             ("drain rs-1 --deadline 5m",                    false),
+            ("drain rs-1 --wait --then close",              true),
+            ("drain rs-1 --then close",                     false),
+            ("drain --director a --wait --then close",      false),
         ];
         let parse = |line: &str| {
             Args::parse_with_subcommand_name(std::iter::once("lvsctl").chain(line.split(' ')))

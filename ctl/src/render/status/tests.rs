@@ -196,6 +196,7 @@ fn wide_status_adds_drains_pools_and_extra_columns() {
         unix_ms: 1_709_210_096_789,
         message: "new\nkernel".into(),
         for_reboot: true,
+        closed: false,
     }];
     let narrow = render_status(&status, false);
     assert!(!narrow.contains("DRAINED") && !narrow.contains("192.168.3.9:80"), "{narrow}");

@@ -10,15 +10,15 @@ use crate::internal::v1 as internal;
 
 impl From<&Drain> for internal::Drain {
     fn from(drain: &Drain) -> Self {
-        let Drain { author, unix_ms, message, for_reboot } = drain.clone();
-        Self { author, unix_ms, message, for_reboot }
+        let Drain { author, unix_ms, message, for_reboot, closed } = drain.clone();
+        Self { author, unix_ms, message, for_reboot, closed }
     }
 }
 
 impl From<internal::Drain> for Drain {
     fn from(wire: internal::Drain) -> Self {
-        let internal::Drain { author, unix_ms, message, for_reboot } = wire;
-        Self { author, unix_ms, message, for_reboot }
+        let internal::Drain { author, unix_ms, message, for_reboot, closed } = wire;
+        Self { author, unix_ms, message, for_reboot, closed }
     }
 }
 

@@ -203,8 +203,14 @@ fn arb_command() -> impl Strategy<Value = Command> {
         (arbitrary::document(), arbitrary::document(), any::<u64>(), arb_text(), any::<u64>());
     let place = (any::<IpAddr>(), option::of(any::<u16>()), option::of("[a-z0-9-]{1,9}"))
         .prop_map(|(address, port, service)| Place { address, port, service });
-    let drain = (arb_text(), any::<u64>(), arb_text(), any::<bool>()).prop_map(
-        |(author, unix_ms, message, for_reboot)| Drain { author, unix_ms, message, for_reboot },
+    let drain = (arb_text(), any::<u64>(), arb_text(), any::<[bool; 2]>()).prop_map(
+        |(author, unix_ms, message, [for_reboot, closed])| Drain {
+            author,
+            unix_ms,
+            message,
+            for_reboot,
+            closed,
+        },
     );
     let arb_override =
         (option::of(any::<u32>()), any::<bool>(), arb_text(), option::of(any::<u64>())).prop_map(
@@ -396,7 +402,7 @@ fn arb_state() -> impl Strategy<Value = State> {
         }
         let (fault, discovered_servers, status) = observed;
         let (author, message) = (fault.clone(), fault.clone());
-        let drain = Drain { author, unix_ms: 7, message, for_reboot: true };
+        let drain = Drain { author, unix_ms: 7, message, for_reboot: true, closed: false };
         let places = discovered_servers.iter().zip([None, Some(80)]);
         let places = places
             .map(|(real, port)| Place { port, service: None, ..Place::all_ports(real.address) })

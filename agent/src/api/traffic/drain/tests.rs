@@ -2,7 +2,13 @@ use super::*;
 use crate::fixtures::TestFleet;
 
 fn sample_drain(author: &str) -> Drain {
-    Drain { author: author.into(), unix_ms: 1, message: "old disk".into(), for_reboot: false }
+    Drain {
+        author: author.into(),
+        unix_ms: 1,
+        message: "old disk".into(),
+        for_reboot: false,
+        closed: false,
+    }
 }
 
 fn drain_request(what: &str) -> v1::DrainRequest {
@@ -52,7 +58,7 @@ fn undrain_covers_an_address_that_another_member_has_reported_since_the_drain() 
     report(&mut fleet, "web-1");
     let places = resolve_target(&fleet.state, "web-1").unwrap();
     let (author, message) = (String::new(), String::new());
-    let drain = Some(Drain { author, unix_ms: 0, message, for_reboot: false });
+    let drain = Some(Drain { author, unix_ms: 0, message, for_reboot: false, closed: false });
     fleet.apply_command(Command::Drain { places, drain });
     report(&mut fleet, "lvs-2");
     assert!(resolve_target(&fleet.state, "web-1").unwrap().contains(&moving));

@@ -130,7 +130,7 @@ async fn collect_node(
         collected.add_file(format!("{folder}/metrics.txt"), response.metrics);
     }
     if is_director {
-        let request = v1::ListIpvsRequest { node: name.clone() };
+        let request = v1::ListIpvsRequest { node: name.clone(), count_connections: false };
         let table = client.call(request, async |control, request| control.list_ipvs(request).await);
         if let Some(response) =
             collected.ok_or_record(&format!("the IPVS table of {name}"), table.await)

@@ -1,9 +1,11 @@
 //! `lvsctl ipvs conns`.
 
+use clap::builder::NonEmptyStringValueParser;
 use lvsmesh_proto::v1;
 
 use super::node_selection::{NodeSelection, other_sets_warning, query_all_directors};
-use crate::error::Failure;
+use crate::completion_argument_kinds::Names;
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::PerNode;
 use crate::output::{Outcome, format_output};
@@ -15,6 +17,18 @@ pub(crate) struct Conns {
     #[command(flatten)]
     node_selection: NodeSelection,
 
+    /// Only this client: ADDRESS, ADDRESS:PORT, or a network such as 192.0.2.0/24.
+    #[arg(long, value_name = "CLIENT", value_parser = NonEmptyStringValueParser::new())]
+    client: Option<String>,
+
+    /// Only this real server: a node's name, ADDRESS or ADDRESS:PORT.
+    #[arg(long, value_name = "REAL SERVER", value_parser = NonEmptyStringValueParser::new(), add = Names::RealServers)]
+    real_server: Option<String>,
+
+    /// Only this service.
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), add = Names::Services)]
+    service: Option<String>,
+
     /// Show persistence engine data, like `ipvsadm -Lnc --persistent-conn`.
     #[arg(long)]
     persistent_conn: bool,
@@ -23,8 +37,14 @@ pub(crate) struct Conns {
 impl Conns {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let (client, format) = (options.client()?, options.format());
+        let filter = v1::ConnectionFilter {
+            client: self.client.unwrap_or_default(),
+            real_server: self.real_server.unwrap_or_default(),
+            service: self.service.unwrap_or_default(),
+        };
+        let filter = (filter != v1::ConnectionFilter::default()).then_some(filter);
         let fetch_connections = async |node| {
-            let request = v1::ListIpvsConnectionsRequest { node };
+            let request = v1::ListIpvsConnectionsRequest { node, filter: filter.clone() };
             let mut stream = client
                 .open_stream(request, async |control, request| {
                     control.list_ipvs_connections(request).await
@@ -32,6 +52,15 @@ impl Conns {
                 .await?;
             let mut combined = v1::ListIpvsConnectionsResponse::default();
             while let Some(chunk) = client.next_message(&mut stream).await? {
+                if filter.is_some() && !chunk.filtered {
+                    let message = format!(
+                        "cannot filter the connections of {}: its agent, or the one that forwards the call, is older \
+                         than 0.10.0",
+                        chunk.node
+                    );
+                    return Err(Failure::new(Exit::Failed, message).with_hint("omit the filters"));
+                }
+                combined.incomplete |= chunk.incomplete;
                 (combined.node, combined.other_sets) = (chunk.node, chunk.other_sets);
                 combined.connections.extend(chunk.connections);
             }
@@ -44,7 +73,9 @@ impl Conns {
             return format_output(format, &response, || {
                 render::connections(&response.connections, self.persistent_conn)
             })
-            .map(|text| Outcome::success(text).with_warnings(&warning));
+            .map(|text| {
+                report_incomplete(Outcome::success(text).with_warnings(&warning), [&response])
+            });
         }
         let (responses, unreachable) = query_all_directors(&client, fetch_connections).await?;
         let nodes = PerNode::from_iter(&responses);
@@ -54,6 +85,22 @@ impl Conns {
                 self.persistent_conn,
             )
         })?;
-        Ok(unreachable.into_output(text, &[]))
+        Ok(report_incomplete(unreachable.into_output(text, &[]), &responses))
     }
+}
+
+/// Adds an error for each listing that ended before the end of its table.
+fn report_incomplete<'a>(
+    mut outcome: Outcome,
+    responses: impl IntoIterator<Item = &'a v1::ListIpvsConnectionsResponse>,
+) -> Outcome {
+    for response in responses.into_iter().filter(|it| it.incomplete) {
+        let message = format!(
+            "the output is incomplete: {} could not read its whole connection table within the time limit",
+            response.node
+        );
+        outcome.stderr += &Failure::new(Exit::Failed, message).render();
+        outcome.exit_code = Exit::Failed;
+    }
+    outcome
 }

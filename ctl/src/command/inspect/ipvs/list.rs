@@ -123,7 +123,7 @@ pub(super) async fn fetch_table(
     client: &Client,
     node: String,
 ) -> Result<v1::ListIpvsResponse, Failure> {
-    let request = v1::ListIpvsRequest { node };
+    let request = v1::ListIpvsRequest { node, count_connections: false };
     client.call(request, async |control, request| control.list_ipvs(request).await).await
 }
 

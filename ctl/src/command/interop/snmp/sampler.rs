@@ -85,7 +85,7 @@ impl<'a> Sampler<'a> {
 
 /// Returns `None` after a failure, because the states are valid without the counters.
 async fn read_ipvs(client: &Client, node: &str) -> Option<Vec<v1::IpvsService>> {
-    let request = v1::ListIpvsRequest { node: node.to_owned() };
+    let request = v1::ListIpvsRequest { node: node.to_owned(), count_connections: false };
     let response = client.call(request, async |control, request| control.list_ipvs(request).await);
     Some(response.await.ok()?.services)
 }

@@ -74,8 +74,7 @@ impl Undrain {
             for_reboot,
             service: filter.service.clone(),
             if_healthy: self.wait,
-            refuse_outage: false,
-            allow_unknown: false,
+            ..v1::DrainRequest::default()
         };
         let response = match &waiter {
             Some(waiter) => waiter.undrain_when_healthy(&client, &request).await?,

@@ -7,6 +7,7 @@ use lvsmesh_core::command::Announcement;
 use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_proto::v1;
 
+use super::remaining::Remaining;
 use crate::client::Client;
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
@@ -58,20 +59,6 @@ impl UnknownDirectors {
     }
 }
 
-/// The directors' remaining connections to the drained real servers.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct OpenConnections {
-    director_names: String,
-    connections: u64,
-    persistence_templates: u64,
-    /// Whether a director still gives one of the servers a weight.
-    is_scheduled: bool,
-    /// Whether the counts include routed groups without a sync daemon.
-    includes_unsynced: bool,
-    /// Unreachable directors that may have more connections.
-    uncounted_directors: BTreeSet<String>,
-}
-
 /// Waits until the directors that carry traffic have applied a drain. Before that, an idle moment proves nothing.
 /// Returns what is left of `timeout`.
 pub(super) async fn wait_until_unscheduled(
@@ -104,7 +91,7 @@ pub(super) async fn wait_until_unscheduled(
 }
 
 /// Waits until no director that carries traffic has a connection to the `drained` real servers. Counts only `services`,
-/// or all services if that is empty. On timeout, returns the remaining connections.
+/// or all services if that is empty. Returns the last count, which has connections after a timeout.
 ///
 /// # Errors
 ///
@@ -114,7 +101,7 @@ pub(crate) async fn wait_until_drained(
     drained: &[String],
     services: &[v1::IpvsService],
     timeout: Duration,
-) -> Result<Option<OpenConnections>, Failure> {
+) -> Result<Remaining, Failure> {
     let drained: BTreeSet<&str> = drained.iter().map(String::as_str).collect();
     let started_at = Instant::now();
     let (mut last, mut unknown_directors) = (None, UnknownDirectors::default());
@@ -124,10 +111,10 @@ pub(crate) async fn wait_until_drained(
             count_fleet_connections(client, &drained, services, &mut unknown_directors).await
         {
             if !remaining.may_have_connections() {
-                return Ok(None);
+                return Ok(remaining);
             }
             if last.as_ref() != Some(&remaining) {
-                print_stderr(&format!("remaining: {}", format_connections(&remaining)));
+                print_stderr(&format!("remaining: {remaining}"));
                 if last.is_none() && remaining.includes_unsynced {
                     print_stderr(
                         "without `fleet.ipvs.sync`, a connection that the router has moved to another director is counted as remaining until its IPVS entry expires",
@@ -149,9 +136,35 @@ pub(crate) async fn wait_until_drained(
                 )
                 .with_hint("the real server stays drained; `lvsctl vip status` shows the directors")
             };
-            return last.map(Some).ok_or_else(uncounted_error);
+            return last.ok_or_else(uncounted_error);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits until no director that carries traffic has the `closed` real servers in its table.
+pub(super) async fn wait_until_unlisted(
+    client: &Client,
+    closed: &[String],
+    services: &[v1::IpvsService],
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let closed: BTreeSet<&str> = closed.iter().map(String::as_str).collect();
+    let (started_at, mut unknown_directors) = (Instant::now(), UnknownDirectors::default());
+    loop {
+        let count =
+            count_fleet_connections(client, &closed, services, &mut unknown_directors).await;
+        if count.is_some_and(|it| !it.is_listed) {
+            return Ok(());
+        }
+        if started_at.elapsed() >= timeout {
+            let message =
+                "the drain is closed, but a director that carries traffic has not confirmed that";
+            return Err(Failure::new(Exit::TimedOut, message).with_hint(
+                "`lvsctl explain SERVICE` shows which directors still have the real server",
+            ));
+        }
+        tokio::time::sleep(HANDSHAKE_TIME).await;
     }
 }
 
@@ -162,7 +175,7 @@ async fn count_fleet_connections(
     drained: &BTreeSet<&str>,
     services: &[v1::IpvsService],
     unknown_directors: &mut UnknownDirectors,
-) -> Option<OpenConnections> {
+) -> Option<Remaining> {
     let status = client
         .call(v1::StatusRequest::default(), async |control, request| control.status(request).await)
         .await
@@ -172,7 +185,7 @@ async fn count_fleet_connections(
     let destinations = drained_destinations(&status, drained);
     let destinations: BTreeSet<&str> = destinations.iter().map(String::as_str).collect();
     let count_on_node = async |node: &str, is_routed: bool| {
-        let request = v1::ListIpvsRequest { node: node.to_owned() };
+        let request = v1::ListIpvsRequest { node: node.to_owned(), count_connections: true };
         let mut table = client
             .call(request, async |control, request| control.list_ipvs(request).await)
             .await
@@ -181,15 +194,16 @@ async fn count_fleet_connections(
             ServiceKey::try_from(it).is_ok_and(|key| routed.contains(&key.to_string())) == is_routed
         });
         remove_services_of_other_holders(&mut table, &status.vips);
-        let count = count_table_connections(&table, &destinations, services);
-        // A drain does not change the weights of unmanaged services.
+        let mut count = Remaining::in_table(&table, &destinations, services);
+        // A drain does not change unmanaged services.
         let foreign: Vec<&String> =
             status.nodes.iter().filter(|it| it.name == node).flat_map(|it| &it.foreign).collect();
         table.services.retain(|it| {
             ServiceKey::try_from(it).is_ok_and(|key| !foreign.contains(&&key.to_string()))
         });
-        let is_scheduled = count_table_connections(&table, &destinations, services).is_scheduled;
-        Some(OpenConnections { is_scheduled, ..count })
+        let managed = Remaining::in_table(&table, &destinations, services);
+        (count.is_listed, count.is_scheduled) = (managed.is_listed, managed.is_scheduled);
+        Some(count)
     };
     let uncounted_directors = unknown_directors.update(&groups, Instant::now());
     if status.vips.is_empty() || lacks_needed_holder(&status, drained) {
@@ -209,32 +223,22 @@ async fn count_fleet_connections(
             .set_has_unsynced_connections(director, !sync && count.may_have_connections());
         counts.push(count);
     }
-    let mut is_scheduled = counts.iter().any(|it| it.is_scheduled);
+    let mut total = Remaining::default();
+    total.is_listed = counts.iter().any(|it| it.is_listed);
+    total.is_scheduled = counts.iter().any(|it| it.is_scheduled);
+    total.includes_unsynced = !sync && counts.iter().any(Remaining::may_have_connections);
+    total.uncounted_directors = uncounted_directors;
     if sync {
         // With connection sync, each director has a copy of all connections.
-        counts = counts
-            .into_iter()
-            .max_by_key(|it| it.connections + it.persistence_templates)
-            .into_iter()
-            .collect();
+        counts = counts.into_iter().max_by_key(Remaining::total).into_iter().collect();
     }
-    let includes_unsynced = !sync && counts.iter().any(OpenConnections::may_have_connections);
     let held = status.vips.iter().filter(|vip| vip.routed.is_none() && !vip.holder.is_empty());
     let holders: BTreeSet<&str> = held.map(|vip| vip.holder.as_str()).collect();
     for holder in holders {
         counts.push(count_on_node(holder, false).await?);
     }
-    is_scheduled |= counts.iter().any(|it| it.is_scheduled);
-    counts.retain(OpenConnections::may_have_connections);
-    let directors: BTreeSet<&str> = counts.iter().map(|it| it.director_names.as_str()).collect();
-    Some(OpenConnections {
-        director_names: Vec::from_iter(directors).join(", "),
-        connections: counts.iter().map(|it| it.connections).sum(),
-        persistence_templates: counts.iter().map(|it| it.persistence_templates).sum(),
-        is_scheduled,
-        includes_unsynced,
-        uncounted_directors,
-    })
+    counts.into_iter().for_each(|count| total.merge(count));
+    Some(total)
 }
 
 /// Returns the IPVS destinations of the `drained` real servers. One with port 0 has the port of each of its services.
@@ -277,68 +281,6 @@ fn remove_services_of_other_holders(table: &mut v1::ListIpvsResponse, vips: &[v1
         let group = ServiceKey::try_from(service).ok().and_then(|key| groups.get(&key.to_string()));
         group.is_none_or(|group| !elsewhere.contains(group))
     });
-}
-
-/// Formats the counts, such as `12 connections and 3 persistence templates on lvs-1`.
-pub(crate) fn format_connections(remaining: &OpenConnections) -> String {
-    let plural = |count: u64, noun: &str| match count {
-        0 => None,
-        1 => Some(format!("1 {noun}")),
-        count => Some(format!("{count} {noun}s")),
-    };
-    let parts = [
-        plural(remaining.connections, "connection"),
-        plural(remaining.persistence_templates, "persistence template"),
-    ];
-    let parts: Vec<String> = parts.into_iter().flatten().collect();
-    let known = (!parts.is_empty())
-        .then(|| format!("{} on {}", parts.join(" and "), remaining.director_names));
-    let unknown = remaining
-        .uncounted_directors
-        .iter()
-        .map(|name| format!("an unknown number on {name}, whose agent is unreachable"));
-    known.into_iter().chain(unknown).collect::<Vec<_>>().join("; ")
-}
-
-impl OpenConnections {
-    fn may_have_connections(&self) -> bool {
-        self.connections > 0
-            || self.persistence_templates > 0
-            || !self.uncounted_directors.is_empty()
-    }
-}
-
-/// Counts one director's open connections to the `drained` real servers. Inactive entries count only for UDP, where the
-/// kernel reports every flow as inactive; for TCP they are closing. Templates count because a persistent client may
-/// reconnect.
-fn count_table_connections(
-    table: &v1::ListIpvsResponse,
-    drained: &BTreeSet<&str>,
-    services: &[v1::IpvsService],
-) -> OpenConnections {
-    const UDP: u32 = 17;
-    let mut remaining =
-        OpenConnections { director_names: table.node.clone(), ..OpenConnections::default() };
-    let key = |service| ServiceKey::try_from(service).ok();
-    let is_selected =
-        |service| services.is_empty() || services.iter().any(|it| key(it) == key(service));
-    for service in table.services.iter().filter(|service| is_selected(service)) {
-        for destination in &service.destinations {
-            let v1::IpvsDestination { address, port, active, inactive, persistent, .. } =
-                destination;
-            let endpoint = match address.contains(':') {
-                true => format!("[{address}]:{port}"),
-                false => format!("{address}:{port}"),
-            };
-            if drained.contains(endpoint.as_str()) {
-                let datagrams = if service.protocol == UDP { *inactive } else { 0 };
-                remaining.connections += u64::from(*active) + u64::from(datagrams);
-                remaining.persistence_templates += u64::from(*persistent);
-                remaining.is_scheduled |= destination.weight > 0;
-            }
-        }
-    }
-    remaining
 }
 
 #[cfg(test)]
@@ -467,65 +409,5 @@ mod tests {
             v1::StatusResponse { services: services.map(service).into(), ..Default::default() };
         let destinations = drained_destinations(&status, &["192.0.2.3:0"].into());
         assert_eq!(Vec::from_iter(destinations), ["192.0.2.3:0", "192.0.2.3:443"]);
-    }
-
-    #[test]
-    fn open_count_includes_active_connections_udp_flows_and_persistence_templates() {
-        let destination = |address: &str, [active, inactive, persistent]: [u32; 3]| {
-            let address = address.to_owned();
-            v1::IpvsDestination {
-                address,
-                port: 80,
-                active,
-                inactive,
-                persistent,
-                ..Default::default()
-            }
-        };
-        let table = |protocol| v1::ListIpvsResponse {
-            node: "lvs-1".into(),
-            services: vec![v1::IpvsService {
-                protocol,
-                destinations: vec![
-                    destination("192.0.2.3", [2, 30, 1]),
-                    destination("2001:db8::3", [4, 0, 0]),
-                ],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        let remaining = |protocol, drained: &str| {
-            count_table_connections(&table(protocol), &BTreeSet::from([drained]), &[])
-        };
-        #[rustfmt::skip]
-        let cases = [
-            (remaining(6, "192.0.2.3:80"),       "2 connections and 1 persistence template on lvs-1"),
-            (remaining(17, "192.0.2.3:80"),      "32 connections and 1 persistence template on lvs-1"),
-            (remaining(6, "[2001:db8::3]:80"),   "4 connections on lvs-1"),
-        ];
-        for (remaining, expected) in cases {
-            assert_eq!(format_connections(&remaining), expected);
-        }
-        assert!(!remaining(6, "192.0.2.3:81").may_have_connections());
-
-        let service = |port| v1::IpvsService {
-            protocol: 6,
-            address: "192.0.2.9".into(),
-            port,
-            ..Default::default()
-        };
-        for (port, is_counted) in [(80, true), (81, false)] {
-            let mut table = table(6);
-            table.services[0] = v1::IpvsService {
-                destinations: table.services[0].destinations.clone(),
-                ..service(80)
-            };
-            let remaining = count_table_connections(
-                &table,
-                &BTreeSet::from(["192.0.2.3:80"]),
-                &[service(port)],
-            );
-            assert_eq!(remaining.may_have_connections(), is_counted, "{port}");
-        }
     }
 }

@@ -162,6 +162,7 @@ fn real_server_commands() -> Vec<BoxedStrategy<Command>> {
         unix_ms: 1,
         message: "new: kernel".into(),
         for_reboot,
+        closed: false,
     });
     let verdict = select(vec![
         Verdict::Up,
