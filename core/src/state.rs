@@ -26,6 +26,7 @@ mod members;
 mod override_map;
 mod pending_change;
 mod pool_quorum_hysteresis;
+mod port_changes;
 mod queries;
 mod readiness_reports;
 mod removals;
@@ -366,6 +367,7 @@ impl State {
         self.prune_discovery_results(&before);
         self.seed_discovery_from_static_servers(&before);
         self.set_removals(removals);
+        self.follow_port_changes(&before);
         self.prune_health();
         self.mark_unprobed(unprobed);
         self.prune_removed_addresses();

@@ -11,14 +11,15 @@ use lvsmesh_core::kernel_target::service_keys;
 use lvsmesh_core::model::{Document, NodeId, PoolIndex, Protocol, Service, SetName};
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_kernel::KernelError;
-use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_proto::v1;
 use tokio::time::timeout;
 
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::reports::connection_count::list_with_inherited;
+use crate::fleet::reports::connection_count::{
+    list_with_inherited, pools_missing_idle_connections,
+};
 use crate::fleet::reports::node_status::reported_set_holder;
 use crate::fleet::sets::held_sets::groups_by_ipvs_service;
 use crate::lease::Tenure;
@@ -33,7 +34,7 @@ pub(super) trait ConnectionTracker: Clone + Send + Sync + 'static {
 
 impl ConnectionTracker for FleetHandle {
     async fn real_servers_in_use(&self, pool: &str) -> Option<BTreeSet<SocketAddr>> {
-        if self.serving.state().pools_with_uncounted_connections(unix_ms()).contains(pool) {
+        if pools_missing_idle_connections(self).await.contains(pool) {
             return None;
         }
         servers_in_use(self, &BTreeSet::from([pool])).await
@@ -75,7 +76,8 @@ pub(super) async fn servers_in_use(
         let is_udp = matches!(service, ServiceKey::Address { protocol: Protocol::Udp, .. });
         counters.active > 0 || (is_udp && counters.inactive > 0)
     });
-    let mut used: BTreeSet<SocketAddr> = used.flat_map(|((service, server), _)| service.listed_as(server)).collect();
+    let mut used: BTreeSet<SocketAddr> =
+        used.flat_map(|((service, server), _)| service.listed_as(server)).collect();
     for (holder, keys) in elsewhere {
         remote.entry(holder).or_default().extend(keys);
     }

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use lvsmesh_core::command::Command;
 use lvsmesh_core::discovery::RemovalTimers;
 use lvsmesh_core::time::{Mono, nanos};
-use lvsmesh_kernel::clock::unix_ms;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -15,6 +14,7 @@ use super::PROPOSAL_RETRY_DELAY;
 use super::real_server_connections::servers_in_use;
 use crate::fleet::changes::leader_task::{self, Proposer};
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::reports::connection_count::pools_missing_idle_connections;
 use crate::raft::Applied;
 
 /// Runs while this node is the leader, until `shutdown` is cancelled.
@@ -38,8 +38,9 @@ async fn end_drains(
         let state = applied.borrow().state.clone();
         // Read before the counters, so that those are never older than the minimum drain time.
         let now = clock();
-        let draining: BTreeSet<&str> = state.removals().map(|it| it.pool.as_str()).collect();
-        let counted = &draining - &state.pools_with_uncounted_connections(unix_ms());
+        let uncounted = pools_missing_idle_connections(fleet).await;
+        let draining = state.removals().map(|it| it.pool.as_str());
+        let counted: BTreeSet<&str> = draining.filter(|it| !uncounted.contains(*it)).collect();
         let in_use = if counted.is_empty() { None } else { servers_in_use(fleet, &counted).await };
         let (ended, next_check) = timers.evaluate(&state, &counted, in_use.as_ref(), now);
         if ended.is_empty() {

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use crate::kernel_diff::ServiceKey;
-use crate::kernel_target::{ServiceIndex, service_keys};
-use crate::model::{Connections, Document, Service, SetName, text};
+use crate::kernel_target::connection_table::ServiceIndex;
+use crate::kernel_target::service_keys;
+use crate::model::{Connections, Document, Service, SetName};
 
 /// An entry of a director's connection table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +35,11 @@ enum Risk {
 impl<'a> MoveRisks<'a> {
     /// `draining` returns the real servers of a service that have weight 0.
     #[must_use]
-    pub fn new(document: &'a Document, sets: &BTreeSet<SetName>, draining: impl Fn(&str) -> BTreeSet<IpAddr>) -> Self {
+    pub fn new(
+        document: &'a Document,
+        sets: &BTreeSet<SetName>,
+        draining: impl Fn(&str) -> BTreeSet<IpAddr>,
+    ) -> Self {
         let ipvs = &document.fleet.ipvs;
         let is_sloppy = match ipvs.connections {
             Connections::Auto => true,
@@ -70,7 +75,12 @@ impl<'a> MoveRisks<'a> {
     /// Returns a line for each service that loses some of the holder's `open` connections to `successor`, which has
     /// entries for those in `known`. A holder may have entries of connections that ended elsewhere.
     #[must_use]
-    pub fn losses(&self, open: &[TcpConnection], successor: &str, known: &BTreeSet<TcpConnection>) -> Vec<String> {
+    pub fn losses(
+        &self,
+        open: &[TcpConnection],
+        successor: &str,
+        known: &BTreeSet<TcpConnection>,
+    ) -> Vec<String> {
         let mut lost: BTreeMap<&str, (usize, &Risk)> = BTreeMap::new();
         for connection in open {
             let key = self.index.service_of("TCP", connection.virtual_address);
@@ -78,7 +88,9 @@ impl<'a> MoveRisks<'a> {
             let is_lost = match risk {
                 Risk::SourceNat => true,
                 Risk::Unhashed | Risk::Unsynced => !known.contains(connection),
-                Risk::Draining(servers) => servers.contains(&connection.real_server) && !known.contains(connection),
+                Risk::Draining(servers) => {
+                    servers.contains(&connection.real_server) && !known.contains(connection)
+                }
             };
             if is_lost {
                 lost.entry(service).or_insert((0, risk)).0 += 1;
@@ -88,11 +100,15 @@ impl<'a> MoveRisks<'a> {
             let cause = match risk {
                 Risk::SourceNat => "it uses source NAT",
                 Risk::Unhashed => "it has neither the default scheduler `mh` nor `fleet.ipvs.sync`",
-                Risk::Unsynced => "they have not been synchronized, which happens within 10 s of their next packet",
+                Risk::Unsynced => {
+                    "they have not been synchronized, which happens within 10 s of their next packet"
+                }
                 Risk::Draining(_) => "their real server is draining",
             };
-            let count = text::count(count, "open connection");
-            format!("a move to {successor} breaks up to {count} of service {service}: {cause}")
+            let plural = if count == 1 { "" } else { "s" };
+            format!(
+                "a move to {successor} breaks up to {count} open connection{plural} of service {service}: {cause}"
+            )
         };
         lost.into_iter().map(line).collect()
     }
@@ -111,7 +127,10 @@ mod tests {
     fn losses(change: impl FnOnce(&mut Document), draining: &[u8], known: &[u8]) -> Vec<String> {
         let mut document = Document {
             vips: vec![Vip::new("web", "eth0", 51, vec![ip(100)])],
-            services: vec![Service { scheduler: Scheduler::Mh, ..Service::new("db", "web", 80, "db") }],
+            services: vec![Service {
+                scheduler: Scheduler::Mh,
+                ..Service::new("db", "web", 80, "db")
+            }],
             ..Document::default()
         };
         document.fleet.ipvs.connections = Connections::Auto;
@@ -122,8 +141,13 @@ mod tests {
             real_server: ip(*server),
         };
         let sets = [SetName::DEFAULT].into();
-        let risks = MoveRisks::new(&document, &sets, |_| draining.iter().copied().map(ip).collect());
-        risks.losses(&[connection(&1), connection(&2)], "lvs-2", &known.iter().map(connection).collect())
+        let risks =
+            MoveRisks::new(&document, &sets, |_| draining.iter().copied().map(ip).collect());
+        risks.losses(
+            &[connection(&1), connection(&2)],
+            "lvs-2",
+            &known.iter().map(connection).collect(),
+        )
     }
 
     #[test]
@@ -131,7 +155,9 @@ mod tests {
         assert_eq!(losses(|_| {}, &[], &[]), [""; 0]);
         assert_eq!(
             losses(|_| {}, &[2], &[]),
-            ["a move to lvs-2 breaks up to 1 open connection of service db: their real server is draining"]
+            [
+                "a move to lvs-2 breaks up to 1 open connection of service db: their real server is draining"
+            ]
         );
         let dropped = losses(|it| it.fleet.ipvs.connections = Connections::Drop, &[], &[]);
         assert!(dropped[0].contains("up to 2 open connections"), "{dropped:?}");
@@ -142,9 +168,13 @@ mod tests {
         let synced = |it: &mut Document| {
             it.services[0].scheduler = Scheduler::Wlc;
             let (group, port) = (Sync::GROUP, Sync::PORT);
-            it.fleet.ipvs.sync = Some(Sync { interface: "eth0".into(), id: 1, group, port, ttl: 1, maxlen: None });
+            it.fleet.ipvs.sync =
+                Some(Sync { interface: "eth0".into(), id: 1, group, port, ttl: 1, maxlen: None });
         };
         assert_eq!(losses(synced, &[], &[1, 2]), [""; 0]);
-        assert!(losses(synced, &[], &[1])[0].contains("1 open connection of service db: they have not been"));
+        assert!(
+            losses(synced, &[], &[1])[0]
+                .contains("1 open connection of service db: they have not been")
+        );
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use super::State;
+use super::port_changes::with_changed_port;
 use crate::health::Unhealthy;
 use crate::model::{NewServers, Pool, RealServer};
 use crate::version::Feature;
@@ -59,19 +60,16 @@ impl State {
         UnprobedServers(new)
     }
 
-    /// Whether `server` is one of the healthy `current` servers of `pool`, whose port changes to or from 0. That
-    /// happens when a pool gains or loses a service on another port.
+    /// Whether `server` is one of the healthy `current` servers of `pool`, whose port changes to or from 0.
     fn continues_healthy_server(
         &self,
         pool: &Pool,
         server: &RealServer,
         current: &BTreeSet<SocketAddr>,
     ) -> bool {
-        let last_port = if server.port == 0 { u16::MAX } else { 0 };
-        let earlier =
-            SocketAddr::new(server.address, 0)..=SocketAddr::new(server.address, last_port);
         self.allows(Feature::SHARED_POOLS)
-            && current.range(earlier).any(|it| self.health_fault(&pool.name, *it).is_none())
+            && with_changed_port(server.socket_addr(), current)
+                .any(|it| self.health_fault(&pool.name, *it).is_none())
     }
 
     pub(super) fn mark_unprobed(&mut self, servers: UnprobedServers) {

@@ -7,15 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::State;
+use super::port_changes::with_changed_port;
 use crate::command::{RemovalDrain, RemovalId};
-use crate::events::Kind;
-use crate::model::{
-    Document, OnFailure, Pool, PoolIndex, PoolSource, RealServer, Scheduler, Service,
-};
+use crate::model::{Document, OnFailure, Pool, PoolIndex, PoolSource, RealServer, Service};
 use crate::version::Feature;
-
-/// The kernel's timeout of an idle TCP connection.
-const DEFAULT_TCP_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// A real server that its pool no longer lists, and that is draining.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,43 +92,6 @@ impl State {
         removals
     }
 
-    /// Returns the pools in which a count of zero does not prove that a real server has no connections, because of a
-    /// takeover. `unix_ms` is the time by the leader's wall clock.
-    ///
-    /// Without sync, a hashing scheduler inherits connections, and counts each only from its next packet. With sync, a
-    /// holder that is also a real server never counts those that it has inherited.
-    #[must_use]
-    pub fn pools_with_uncounted_connections(&self, unix_ms: u64) -> BTreeSet<&str> {
-        let document = self.document();
-        let ipvs = &document.fleet.ipvs;
-        let tcp_timeout = ipvs.timeouts.tcp.unwrap_or(DEFAULT_TCP_TIMEOUT);
-        let moves = self.events.all().filter(|event| event.kind == Kind::VipsMoved);
-        let last_moves: BTreeMap<_, _> =
-            moves.filter_map(|event| Some((event.holder_set()?, event))).collect();
-        let takeovers: BTreeMap<&String, _> = document
-            .held()
-            .filter_map(|group| Some((&group.name, *last_moves.get(&group.failover_set)?)))
-            .filter(|(_, event)| !event.from.is_empty())
-            .collect();
-        let pools = PoolIndex::new(document);
-        let may_miss_connections = |service: &&Service| {
-            let Some(takeover) = takeovers.get(&service.vip) else { return false };
-            if ipvs.sync.is_none() {
-                let age = Duration::from_millis(unix_ms.saturating_sub(takeover.unix_ms));
-                return age < tcp_timeout
-                    && !service.is_udp()
-                    && matches!(service.scheduler, Scheduler::Mh | Scheduler::Sh);
-            }
-            self.member_by_name(&takeover.node).is_some_and(|holder| {
-                let addresses = self.machine_addresses(holder);
-                let mut servers = pools.tiers(service).flat_map(|pool| self.real_servers(pool));
-                holder.is_real_server() || servers.any(|it| addresses.contains(&it.address))
-            })
-        };
-        let services = document.services.iter().filter(may_miss_connections);
-        services.flat_map(|service| pools.tiers(service)).map(|pool| pool.name.as_str()).collect()
-    }
-
     /// Adds the draining real servers to those that `pool` lists, unless the list is that of another revision.
     pub(super) fn with_draining_servers<'a>(
         &'a self,
@@ -165,7 +123,8 @@ impl State {
             services.retain(|new| old_services.iter().any(|old| old.listen == new.listen));
             let kept: BTreeSet<SocketAddr> = listed.iter().map(RealServer::socket_addr).collect();
             for (position, server) in current.iter().enumerate() {
-                if kept.contains(&server.socket_addr()) {
+                let address = server.socket_addr();
+                if kept.contains(&address) || with_changed_port(address, &kept).next().is_some() {
                     continue;
                 }
                 let (revision, drain) = match self.removal(&pool.name, server.socket_addr()) {

@@ -11,7 +11,7 @@ use lvsmesh_core::kernel_target::connection_table::{
     services_with_uncounted_idle_connections,
 };
 use lvsmesh_core::kernel_target::service_names_by_key;
-use lvsmesh_core::model::SetName;
+use lvsmesh_core::model::{PoolIndex, SetName};
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_kernel::ipvs::{Connection, Connections, Ipvs, Listing};
 use lvsmesh_kernel::{KernelError, sysctl};
@@ -110,6 +110,20 @@ async fn services_missing_idle_connections(
     let (state, uncommitted) = (fleet.applied_state(), fleet.uncommitted_events());
     let events = state.events().all().chain(&uncommitted);
     Ok(services_with_uncounted_idle_connections(state.document(), events, unix_ms(), tcp_timeout))
+}
+
+/// Returns the pools in which a count of zero does not prove that a real server is idle, for the same reason.
+pub(crate) async fn pools_missing_idle_connections(fleet: &FleetHandle) -> BTreeSet<String> {
+    let services =
+        async { services_missing_idle_connections(fleet, &mut Ipvs::open().await?).await };
+    // If IPVS cannot be read, neither can its counters.
+    let keys = services.await.unwrap_or_default();
+    let state = fleet.applied_state();
+    let names = service_names_by_key(&state);
+    let names: BTreeSet<&str> = keys.iter().filter_map(|key| names.get(key).copied()).collect();
+    let pools = PoolIndex::new(state.document());
+    let services = state.document().services.iter().filter(|it| names.contains(it.name.as_str()));
+    services.flat_map(|service| pools.tiers(service)).map(|pool| pool.name.clone()).collect()
 }
 
 /// Lists the IPVS table, and counts inherited connections as active. Returns `None` if they cannot all be found.

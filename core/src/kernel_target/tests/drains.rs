@@ -19,7 +19,7 @@ impl TestFleet {
         self.set_drained(last_octet, Some(service), false);
     }
 
-    fn set_drained(&mut self, last_octet: u8, service: Option<&str>, drained: bool) {
+    pub(super) fn set_drained(&mut self, last_octet: u8, service: Option<&str>, drained: bool) {
         let service = service.map(ToOwned::to_owned);
         let places = vec![Place { service, ..Place::all_ports(ip(last_octet)) }];
         let message = "new kernel".to_owned();

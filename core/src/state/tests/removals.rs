@@ -3,9 +3,8 @@
 use super::*;
 use crate::command::{ConfirmationUpdate, Override, UnconfirmedChange, Verdict};
 use crate::discovery::RemovalTimers;
-use crate::events::Fact;
 use crate::kernel_target::{Holdings, IncrementalPlanner, explain, plan_node};
-use crate::model::{Listen, Protocol, Sync};
+use crate::model::{Listen, Protocol};
 use crate::time::{Mono, nanos};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -212,41 +211,17 @@ fn drain_ends_when_the_server_is_known_to_be_idle_or_its_time_is_up() {
 }
 
 #[test]
-fn counts_may_miss_hashed_connections_for_one_tcp_timeout_after_a_takeover() {
-    for (scheduler, inherits) in [(Scheduler::Mh, true), (Scheduler::Wlc, false)] {
-        let mut document = document(&[1, 2]);
-        document.services[0].scheduler = scheduler;
-        let mut state = fleet_with(document).state;
-        let holds =
-            |node| Command::Observed(vec![Fact::Holds { node: NodeId(node), why: String::new() }]);
-        let may_miss = |state: &State, unix_ms| {
-            state.pools_with_uncounted_connections(unix_ms).contains("web")
-        };
-        state.apply_at(10, 1000, holds(1));
-        assert!(!may_miss(&state, 1000), "the first holder inherits nothing");
-        state.apply_at(11, 2000, holds(2));
-        assert_eq!([901_999, 902_000].map(|at| may_miss(&state, at)), [inherits, false]);
-    }
-}
-
-#[test]
-fn counts_miss_synced_connections_only_on_a_holder_that_is_a_real_server() {
-    let mut document = document(&[1]);
-    let holder = RealServer::new(candidate("b", 2).addresses[0], 80, 1);
-    document.pools[0].source = PoolSource::Listed(vec![holder]);
-    document.fleet.ipvs.sync = Some(Sync {
-        interface: "eth0".into(),
-        id: 1,
-        group: Sync::GROUP,
-        port: Sync::PORT,
-        ttl: 1,
-        maxlen: None,
-    });
-    let mut fleet = fleet_with(document);
-    for (node, may_miss) in [(1, false), (2, true), (1, false)] {
-        let holds = Fact::Holds { node: NodeId(node), why: String::new() };
-        fleet.apply_command(Command::Observed(vec![holds]));
-        let pools = fleet.state.pools_with_uncounted_connections(u64::MAX);
-        assert_eq!(pools.contains("web"), may_miss, "{node}");
+fn server_whose_port_changes_to_0_and_back_is_not_removed_and_keeps_its_override() {
+    let mut fleet = fleet_with(document(&[1, 2]));
+    override_server_2(&mut fleet);
+    let mut shared = document(&[]);
+    shared.pools[0].source =
+        PoolSource::Listed([1, 2].map(|it| RealServer { port: 0, ..server(it) }).into());
+    for document in [shared, document(&[1, 2])] {
+        change(&mut fleet, &document, None);
+        let servers = fleet.state.real_servers(&fleet.state.document().pools[0]);
+        let weights: Vec<u32> =
+            servers.iter().map(|it| fleet.state.weight_after_overrides(it, None)).collect();
+        assert_eq!((weights, fleet.state.overrides().count()), (vec![1, 5], 1));
     }
 }

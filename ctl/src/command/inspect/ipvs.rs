@@ -1,7 +1,7 @@
 //! `lvsctl ipvs`: ipvsadm's commands, for any node of the fleet.
 
 mod config;
-mod conns;
+pub(crate) mod conns;
 mod list;
 mod merge_director_tables;
 mod node_selection;

@@ -20,7 +20,12 @@ const BUDGET: Duration = Duration::from_secs(3);
 
 /// Returns the warnings about a move of `sets` from `holder` to each of `successors`. A former holder keeps its
 /// entries, so this also works after the move. There are none if the document or a table is not available.
-pub(super) async fn warnings(client: &Client, sets: &BTreeSet<SetName>, holder: &str, successors: &[&str]) -> Vec<String> {
+pub(super) async fn warnings(
+    client: &Client,
+    sets: &BTreeSet<SetName>,
+    holder: &str,
+    successors: &[&str],
+) -> Vec<String> {
     if sets.is_empty() || successors.is_empty() {
         return Vec::new();
     }
@@ -35,7 +40,12 @@ pub(super) async fn warnings(client: &Client, sets: &BTreeSet<SetName>, holder: 
     }
     let fetch = async |node: &str| fetch_connections(client, node.to_owned(), None).await.ok();
     let tables = join(fetch(holder), join_all(successors.iter().copied().map(&fetch)));
-    let too_large = || vec!["the connection tables are too large to tell whether a move breaks connections".to_owned()];
+    let too_large = || {
+        vec![
+            "the connection tables are too large to tell whether a move breaks connections"
+                .to_owned(),
+        ]
+    };
     let (own, others) = match timeout(BUDGET, tables).await {
         Ok((Some(own), others)) => (own, Vec::from_iter(others.into_iter().flatten())),
         Ok((None, _)) => return Vec::new(),
@@ -53,13 +63,16 @@ pub(super) async fn warnings(client: &Client, sets: &BTreeSet<SetName>, holder: 
 }
 
 fn draining_servers(status: &v1::StatusResponse, service: &str) -> BTreeSet<IpAddr> {
-    let servers = status.services.iter().filter(|it| it.name == service).flat_map(|it| &it.real_servers);
+    let servers =
+        status.services.iter().filter(|it| it.name == service).flat_map(|it| &it.real_servers);
     let draining = servers.filter(|it| it.weight == 0);
     draining.filter_map(|it| Some(it.address.parse::<SocketAddr>().ok()?.ip())).collect()
 }
 
 fn decode(entry: &v1::IpvsConnection) -> Option<TcpConnection> {
-    let socket = |address: &str, port: u32| Some(SocketAddr::new(address.parse().ok()?, port.try_into().ok()?));
+    let socket = |address: &str, port: u32| {
+        Some(SocketAddr::new(address.parse().ok()?, port.try_into().ok()?))
+    };
     (entry.protocol == "TCP").then_some(TcpConnection {
         client: socket(&entry.client_address, entry.client_port)?,
         virtual_address: socket(&entry.virtual_address, entry.virtual_port)?,

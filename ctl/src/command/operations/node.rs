@@ -1,10 +1,12 @@
 //! `lvsctl node`.
 
 use lvsmesh_core::fleet::membership::suffices_for_strict;
+use lvsmesh_core::model::SetName;
 use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
+use super::connection_loss;
 use crate::client::{Client, Retry};
 use crate::command::consent;
 use crate::command::inspect::status::fetch_status;
@@ -132,7 +134,9 @@ async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<O
         warnings.extend(Some(node.stop_warning.clone()).filter(|it| !it.is_empty()));
         let held = status.vips.iter().filter(|vip| vip.holder == name);
         let sets = held.map(|vip| SetName::new(&vip.failover_set)).collect();
-        let standbys = status.nodes.iter().filter(|it| it.eligible && it.name != name);
+        let is_successor =
+            |it: &&v1::NodeStatus| it.reachable && !it.state.is_empty() && it.name != name;
+        let standbys = status.nodes.iter().filter(is_successor);
         let standbys: Vec<&str> = standbys.map(|it| it.name.as_str()).collect();
         warnings.extend(connection_loss::warnings(client, &sets, name, &standbys).await);
     }

@@ -4,6 +4,7 @@ use clap::builder::NonEmptyStringValueParser;
 use lvsmesh_proto::v1;
 
 use super::node_selection::{NodeSelection, other_sets_warning, query_all_directors};
+use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -43,31 +44,9 @@ impl Conns {
             service: self.service.unwrap_or_default(),
         };
         let filter = (filter != v1::ConnectionFilter::default()).then_some(filter);
-        let fetch_connections = async |node| {
-            let request = v1::ListIpvsConnectionsRequest { node, filter: filter.clone() };
-            let mut stream = client
-                .open_stream(request, async |control, request| {
-                    control.list_ipvs_connections(request).await
-                })
-                .await?;
-            let mut combined = v1::ListIpvsConnectionsResponse::default();
-            while let Some(chunk) = client.next_message(&mut stream).await? {
-                if filter.is_some() && !chunk.filtered {
-                    let message = format!(
-                        "cannot filter the connections of {}: its agent, or the one that forwards the call, is older \
-                         than 0.10.0",
-                        chunk.node
-                    );
-                    return Err(Failure::new(Exit::Failed, message).with_hint("omit the filters"));
-                }
-                combined.incomplete |= chunk.incomplete;
-                (combined.node, combined.other_sets) = (chunk.node, chunk.other_sets);
-                combined.connections.extend(chunk.connections);
-            }
-            Ok::<_, Failure>(combined)
-        };
+        let fetch = async |node| fetch_connections(&client, node, filter.clone()).await;
         if !self.node_selection.all {
-            let response = fetch_connections(self.node_selection.node.clone()).await?;
+            let response = fetch(self.node_selection.node.clone()).await?;
             let warning =
                 other_sets_warning(&self.node_selection.node, &response.node, &response.other_sets);
             return format_output(format, &response, || {
@@ -77,7 +56,7 @@ impl Conns {
                 report_incomplete(Outcome::success(text).with_warnings(&warning), [&response])
             });
         }
-        let (responses, unreachable) = query_all_directors(&client, fetch_connections).await?;
+        let (responses, unreachable) = query_all_directors(&client, fetch).await?;
         let nodes = PerNode::from_iter(&responses);
         let text = format_output(format, &nodes, || {
             render::connections(
@@ -87,6 +66,33 @@ impl Conns {
         })?;
         Ok(report_incomplete(unreachable.into_output(text, &[]), &responses))
     }
+}
+
+/// Reads the connection table of `node`, or of the holder if that is empty.
+pub(crate) async fn fetch_connections(
+    client: &Client,
+    node: String,
+    filter: Option<v1::ConnectionFilter>,
+) -> Result<v1::ListIpvsConnectionsResponse, Failure> {
+    let request = v1::ListIpvsConnectionsRequest { node, filter: filter.clone() };
+    let mut stream = client
+        .open_stream(request, async |control, request| control.list_ipvs_connections(request).await)
+        .await?;
+    let mut combined = v1::ListIpvsConnectionsResponse::default();
+    while let Some(chunk) = client.next_message(&mut stream).await? {
+        if filter.is_some() && !chunk.filtered {
+            let message = format!(
+                "cannot filter the connections of {}: its agent, or the one that forwards the call, is older \
+                         than 0.10.0",
+                chunk.node
+            );
+            return Err(Failure::new(Exit::Failed, message).with_hint("omit the filters"));
+        }
+        combined.incomplete |= chunk.incomplete;
+        (combined.node, combined.other_sets) = (chunk.node, chunk.other_sets);
+        combined.connections.extend(chunk.connections);
+    }
+    Ok(combined)
 }
 
 /// Adds an error for each listing that ended before the end of its table.
