@@ -173,7 +173,7 @@ impl Operation {
             Self::HostCrash(name) => boot(site, name),
             Self::DaemonCrash(name) => site.start(name),
             Self::AddServer | Self::RemoveServer | Self::MoveAfterNewWeight => {
-                site.set_pool(usual_pool())
+                site.set_pool(usual_pool());
             }
             Self::MoveAfterDrain => site.set_drained(RS_2.0, false),
             Self::MoveAfterFailure => site.lab().reconnect(RS_2.0),

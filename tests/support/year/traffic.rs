@@ -41,7 +41,7 @@ fn serve(mut connection: TcpStream, octet: u8) -> io::Result<()> {
             Ok(_) if buffer[0] == b'd' => connection.set_read_timeout(Some(TICK))?,
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                connection.write_all(&BLOCK)?
+                connection.write_all(&BLOCK)?;
             }
             Err(error) => return Err(error),
         }

@@ -133,8 +133,13 @@ fn weights_are_scaled_so_that_no_real_server_is_starved_and_a_drain_moves_no_oth
     assert!(before.iter().sum::<u32>() <= 4093, "{before:?}");
 
     let places = vec![Place::all_ports(IpAddr::from([10, 0, 0, 0, 0, 0, 0, 1]))];
-    let drain =
-        Drain { author: "ann".into(), unix_ms: 0, message: String::new(), for_reboot: false };
+    let drain = Drain {
+        author: "ann".into(),
+        unix_ms: 0,
+        message: String::new(),
+        for_reboot: false,
+        closed: false,
+    };
     fleet.run_command(Command::Drain { places, drain: Some(drain) });
     let drained = plan_node(&fleet.state, LVS_1, true);
     assert_eq!(weights(&drained), [&[0], &before[1..]].concat());

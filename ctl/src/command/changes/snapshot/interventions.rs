@@ -118,8 +118,13 @@ mod tests {
         for (host, is_over) in [(1, false), (2, true)] {
             let places = || vec![Place::all_ports([192, 0, 2, host].into())];
             let (author, message) = (|| "ann".to_owned(), || "corrupt disk".to_owned());
-            let drain =
-                Drain { author: author(), unix_ms: 0, message: message(), for_reboot: is_over };
+            let drain = Drain {
+                author: author(),
+                unix_ms: 0,
+                message: message(),
+                for_reboot: is_over,
+                closed: false,
+            };
             state.apply_locally(0, Command::Drain { places: places(), drain: Some(drain) });
             let (verdict, end_ms) = (Verdict::Down, Some(if is_over { 1000 } else { 4000 }));
             let value =
