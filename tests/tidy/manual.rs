@@ -113,7 +113,7 @@ fn every_sysctl_of_ipvs_is_in_the_reference() {
             setting.kernel_default_text()
         )
     });
-    let rows = table_rows(&read_page("docs/reference/sysctls.md"), "# IPVS sysctls");
+    let rows = table_rows(&read_page("docs/reference/sysctls.md"), "## All sysctls");
     let listed = rows.iter().map(|row| match row.as_slice() {
         [name, range, default, recommended, _] => {
             format!("{name} {range}, {default}, {recommended}")

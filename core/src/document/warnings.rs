@@ -611,7 +611,7 @@ mod tests {
         let mut document = document_with_service(Connections::Auto, Scheduler::Wlc, false);
         document.fleet.failback = delayed;
         document.vips.push(vip_with_preference(&["lvs-1"]));
-        assert!(advice(&document).concat().contains("the VIPs move back after 60s regardless"));
+        assert!(advice(&document).concat().contains("the preferred director has no IPVS entries"));
     }
 
     #[test]

@@ -241,7 +241,8 @@ pub(super) fn assess_real_servers<'a>(
         // position, and connections to the other real servers would hash differently at the next failover.
         let is_restarting = assessment.inputs.drain.is_some()
             && service.is_tcp()
-            && service.hashes_alike()
+            && service.scheduler == Scheduler::Mh
+            && service.persistence.timeout.is_zero()
             && state.allows(Feature::KEPT_CONNECTIONS);
         let keeps_hash_position = is_local_failure || is_restarting;
         if missing > 0 && assessment.real_server.weight > 0 {

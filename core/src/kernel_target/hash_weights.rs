@@ -15,6 +15,9 @@ const MAX_TURNS: u64 = 63;
 /// With this many rounds, an incomplete one changes a share by at most an eighth.
 const ENOUGH_ROUNDS: u64 = 8;
 
+/// The lengths of a round whose repetitions leave at most one slot over.
+const EXACT_ROUNDS: [u64; 6] = [341, 682, 1023, 1364, 2046, SLOTS];
+
 /// Returns other weights, whose rounds fill the table exactly, or `None` if these need no change. None may be 0.
 ///
 /// Short rounds are preferred, because a change of the pool then moves fewer slots.
@@ -26,14 +29,14 @@ pub(super) fn fit_to_table(weights: &[u32]) -> Option<Vec<u32>> {
     }
     let total: u64 = weights.iter().copied().map(u64::from).sum();
     let mut fitted = None;
-    for round in (1..=ENOUGH_ROUNDS).rev().map(|it| SLOTS.div_ceil(it)).filter(|it| *it >= count) {
+    for round in EXACT_ROUNDS.into_iter().filter(|it| *it >= count) {
         let turns = apportion(weights, total, round);
         if turns.iter().any(|it| u64::from(*it) > MAX_TURNS) {
             break;
         }
         let is_close = |(turns, weight): (&u32, &u32)| {
             let wanted = u64::from(*weight) * round;
-            (u64::from(*turns) * total).abs_diff(wanted) <= wanted / 10
+            (u64::from(*turns) * total).abs_diff(wanted) <= wanted / 16
         };
         if turns.iter().zip(weights).all(is_close) {
             return Some(turns);

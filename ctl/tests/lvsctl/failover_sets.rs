@@ -24,7 +24,7 @@ async fn failover_checks_the_group_first() {
     let (fleet, mut routed) = (Fleet::start().await, pair_status());
     routed.vips[0].routed = Some(v1::RoutedStatus::default());
     for (group, status, code, calls) in
-        [("wwww", pair_status(), 4, 1), ("www", routed, 2, 1), ("www", pair_status(), 0, 2)]
+        [("wwww", pair_status(), 4, 1), ("www", routed, 2, 1), ("www", pair_status(), 0, 4)]
     {
         fleet.agent.recorded.lock().unwrap().call_count = 0;
         fleet.agent.script.respond(status);

@@ -122,7 +122,7 @@ async fn rollback_without_a_number_undoes_the_last_change_only() {
     assert!(output.contains(announced), "{output}");
     assert_eq!(applied(), ("rollback to revision 2".to_owned(), Some(3)));
 
-    history(&[(3, ""), (2, "draining 2 real servers before their removal"), (1, "")]);
+    history(&[(3, ""), (1, "")]);
     fleet.agent.script.fail::<v1::ApplyResponse>(Status::aborted("at revision 4, not 3"));
     let conflict = fleet.run("rollback").await;
     assert_eq!((conflict.code, applied().0.as_str()), (5, "rollback to revision 1"));

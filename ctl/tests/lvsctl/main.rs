@@ -311,7 +311,8 @@ async fn endpoints_are_tried_in_order() {
         "{}",
         moved.stderr
     );
-    assert_eq!((moved.code, recorded.lock().unwrap().call_count), (0, 1));
+    // One move, and then the document and the status for the warnings about connections.
+    assert_eq!((moved.code, recorded.lock().unwrap().call_count), (0, 3));
 
     let all_failing = run_lvsctl(&[
         "--insecure",

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::{RemovalDrain, RemovalId};
-use lvsmesh_core::model::{Document, Pool, PoolSource, RealServer};
+use lvsmesh_core::model::{Document, Fleet, Pool, PoolSource, RealServer};
 use lvsmesh_core::state::Removal;
 
 use super::common_types::{decode_all, parse_field};
@@ -68,7 +68,8 @@ pub(super) fn from_snapshot(wire: internal::Removal) -> Result<Removal, DecodeEr
 /// Decodes a real server as part of a document, which has the only decoder of its keys.
 fn decode_server(pool: &str, server: Option<v1::RealServer>) -> Result<RealServer, DecodeError> {
     let pools = vec![Pool::new(pool, Vec::new())];
-    let mut wire = v1::Document::from(&Document { pools, ..Document::default() });
+    let fleet = Fleet { name: "any".to_owned(), ..Fleet::default() };
+    let mut wire = v1::Document::from(&Document { fleet, pools, ..Document::default() });
     wire.pools[0].real_servers.extend(server);
     let document = decode_committed_document(&wire)?;
     let server = document.pools.first().and_then(|pool| match &pool.source {
