@@ -139,7 +139,7 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
         let mut document = Document { pools_and_services, ..self.cluster.document() };
         document.extra_fleet_keys += match operation {
             _ if protocol == "udp" => "",
-            // By default, a failover resets the connections that are open at that moment.
+            // The connections that are open at the moment of a failover must survive it.
             Operation::Failover => ", ipvs: { connections: keep }",
             Operation::Discovery
             | Operation::Sorry

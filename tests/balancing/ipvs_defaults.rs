@@ -177,11 +177,13 @@ impl Scene {
         connections
     }
 
-    /// Moves the VIP, and waits until the other director has no service for it.
+    /// Moves the VIP, and waits until the other director has removed the web service. It keeps a persistent service,
+    /// under `backup_only`.
     fn fail_over(&self, from: &str, to: &str) {
         self.fleet.ctl.fail_over(&["--to", to]);
         self.fleet.wait_until_held_by(to);
-        self.wait_for_ipvs("list", from, |table| !table.contains(&VIP.to_string()));
+        let web_service = format!("{VIP}:{WEB_PORT}");
+        self.wait_for_ipvs("list", from, |table| !table.contains(&web_service));
     }
 
     fn publish(&self, servers: &[Ipv4Addr]) -> PathBuf {

@@ -26,7 +26,7 @@ fn server_removed_from_discovery_drains_without_breaking_connections() {
     let [remaining, removed] = [LVS_2, RS_1].map(|(_, address)| format!("{address}:80"));
     publish(&[remaining.clone(), removed.clone()]);
     let pools_and_services = format!(
-        "pools:\n  - name: web\n    check: none\n    discovery: {{ file: {{ path: {} }} }}\nservices:\n  - {{ name: web, vip: web, port: 80, pool: web }}\n",
+        "pools:\n  - name: web\n    check: none\n    discovery: {{ file: {{ path: {} }} }}\nservices:\n  - {{ name: web, vip: web, port: 80, scheduler: wlc, pool: web }}\n",
         file.display()
     );
     fleet.apply(&Document { pools_and_services, ..Document::vip_only() });

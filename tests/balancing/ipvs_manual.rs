@@ -20,7 +20,9 @@ const RECOVERY_GUIDE: &str = include_str!("../../docs/recovery.md");
 const TIMEOUT: Duration = Duration::from_secs(40);
 const RS_2: (&str, Ipv4Addr) = ("rs-2", Ipv4Addr::new(192, 168, 3, 4));
 const REAL_SERVERS: [&str; 2] = [RS_1.0, RS_2.0];
-const REQUESTS: usize = 6;
+const DNS_QUERIES: usize = 6;
+/// The default scheduler hashes the client's port, so a few requests could all reach one server.
+const HTTP_REQUESTS: usize = 24;
 
 /// Starts BIND, which answers with its machine's name.
 const START_NAME_SERVER: &str = r#"
@@ -53,20 +55,21 @@ fn fetch_page(site: &Site) -> std::io::Result<String> {
 
 /// Returns the real servers that answer several HTTP requests, all of which must succeed.
 fn http_responders(site: &Site) -> BTreeSet<String> {
-    (0..REQUESTS).map(|_| fetch_page(site).expect("the VIP serves")).collect()
+    (0..HTTP_REQUESTS).map(|_| fetch_page(site).expect("the VIP serves")).collect()
 }
 
 /// Waits until several DNS queries over IPv6 all succeed, and reach exactly the `expected` real servers.
 #[track_caller]
 fn wait_for_dns_responders(site: &Site, expected: &[&str]) {
     let mut dig = Command::new("dig");
-    dig.args(["@2001:db8::53", "+short", "+tries=1"]).args(["example.org", "TXT"].repeat(REQUESTS));
+    dig.args(["@2001:db8::53", "+short", "+tries=1"])
+        .args(["example.org", "TXT"].repeat(DNS_QUERIES));
     let mut answers = String::new();
     let matched = timing::poll_until(TIMEOUT, || {
         let output = site.lab.node(CLIENT.0).namespace.run_inside(|| dig.output());
         answers = String::from_utf8_lossy(&output.expect("dig starts").stdout).replace('"', "");
         let responders: BTreeSet<&str> = answers.lines().collect();
-        (answers.lines().count() == REQUESTS && responders.iter().eq(expected)).then_some(())
+        (answers.lines().count() == DNS_QUERIES && responders.iter().eq(expected)).then_some(())
     });
     assert!(matched.is_some(), "expected {expected:?}: {answers}");
 }
@@ -147,7 +150,7 @@ fn replace_dead_director(site: &Site) {
     let [token, _, _] = steps.lines().collect::<Vec<_>>()[..] else { panic!("{steps}") };
     let output = site.machine(LVS_1.0).run_ok(token);
     let join = output.lines().find(|line| line.contains("lvs-agent join"));
-    dead.run_ok(&format!("{} --start", join.expect("it prints the join command")));
+    dead.run_ok(&format!("{} --replace --start", join.expect("it prints the join command")));
     assert!(site.machine(LVS_1.0).fail_over_to("lvs-2").contains("lvs-2"));
     wait_for_command_output(site, LVS_2.0, "lvsctl status", 0, "serving");
     eventually("the new director serves", TIMEOUT, || fetch_page(site).ok());
