@@ -46,6 +46,21 @@ fn logged_operations(fleet: &Fleet, node: &Value) -> Vec<String> {
     log.lines().filter_map(action).collect()
 }
 
+/// Waits until the removed real servers have left the kernels, so that this does not count as part of the next change.
+fn wait_for_end_of_drains(fleet: &Fleet) {
+    let has_weight_0 = |line: &str| {
+        line.trim_start().starts_with("->") && line.split_whitespace().nth(3) == Some("0")
+    };
+    for name in [LVS_1.0, LVS_2.0] {
+        timing::eventually("no real server drains", Duration::from_secs(60), || {
+            let read = || std::fs::read_to_string("/proc/thread-self/net/ip_vs");
+            let table = fleet.lab.node(name).namespace.run_inside(read).ok()?;
+            (!table.lines().any(has_weight_0)).then_some(())
+        });
+    }
+    fleet.wait_until_converged();
+}
+
 #[test]
 fn plan_predicts_kernel_operations_and_broken_connections() {
     Lab::require_ipvs();
@@ -69,6 +84,7 @@ fn plan_predicts_kernel_operations_and_broken_connections() {
 
     let mut total_cut = 0;
     for _ in 1..DOCUMENT_COUNT {
+        // Each real server gets a connection, so no drain ends before they are closed.
         let open =
             |port: &u16| Connections::open(fleet.client(), (VIP, *port).into(), 3, http_timeout());
         let mut open: Vec<Connections> = ports.iter().map(open).collect();
@@ -105,6 +121,8 @@ fn plan_predicts_kernel_operations_and_broken_connections() {
             nodes.iter().filter_map(|node| node["connections_cut"].as_u64()).sum();
         assert_eq!(count_broken(), predicted_cut, "{plan:#}");
         total_cut += predicted_cut;
+        drop(open);
+        wait_for_end_of_drains(&fleet);
         ports = next_ports;
     }
     assert!(total_cut > 0, "no document took anything away");

@@ -124,11 +124,14 @@ fn assert_sorry_server_takes_over(deployment: &mut ReferenceDeployment) {
     sorry: spare
   - {{ name: spare, check: none, real_servers: [{{ address: {}, port: 80 }}] }}
 services:
-  - {{ name: web, vip: web, port: 80, pool: web }}
+  - {{ name: web, vip: web, port: 80, scheduler: wlc, pool: web }}
 ",
         LVS_2.1, RS_1.1
     );
-    deployment.fleet.apply(&Document { pools_and_services, ..Document::vip_only() });
+    let document = Document { pools_and_services, ..Document::vip_only() };
+    // The sorry server would otherwise also be draining in the pool that it leaves.
+    let _applied =
+        deployment.fleet.ctl.apply(&document.to_yaml(), &["--drain", "0"]).expect_success();
     let wait_until_served_by = |deployment: &ReferenceDeployment, name: &str, timeout: Duration| {
         eventually(&format!("pages come from {name}"), timeout, || {
             let pages: Vec<_> = (0..4).filter_map(|_| deployment.fetch_once().ok()).collect();

@@ -117,7 +117,7 @@ fn document_with_weight(arguments: &Arguments, weight: u32) -> String {
         }
         let _ = writeln!(
             services,
-            "- {{ name: s{service_index}, vip: web, port: {port}, protocol: tcp, pool: s{service_index} }}"
+            "- {{ name: s{service_index}, vip: web, port: {port}, protocol: tcp, scheduler: wlc, pool: s{service_index} }}"
         );
     }
     let pools_and_services = format!("pools:\n{pools}services:\n{services}");

@@ -243,7 +243,7 @@ pools:
   - name: web
     real_servers:
 {real_servers}{check}services:
-  - {{ name: web, vip: web, port: 80, protocol: tcp, forwarding: dr, pool: web }}
+  - {{ name: web, vip: web, port: 80, protocol: tcp, scheduler: wlc, forwarding: dr, pool: web }}
 "
     )
 }

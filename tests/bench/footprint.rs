@@ -77,7 +77,7 @@ fn main() {
             .map(|it| format!("  real_server {it} {port} {{\n    weight 1\n  }}\n"))
             .collect();
         let _infallible = writeln!(pools, "- {{ name: p{port}, check: none, real_servers: [{}] }}", pool_entries.join(", "))
-            .and(writeln!(services, "- {{ name: s{port}, vip: web, port: {port}, pool: p{port} }}"))
+            .and(writeln!(services, "- {{ name: s{port}, vip: web, port: {port}, scheduler: wlc, pool: p{port} }}"))
             .and(writeln!(config, "virtual_server 192.168.3.99 {port} {{\n  lvs_sched wlc\n  lvs_method DR\n  protocol TCP\n{real_server_blocks}}}"));
     }
     keepalived.stop();

@@ -58,7 +58,9 @@ fn main() {
 }
 
 fn document_with_probes(probes_enabled: bool) -> String {
-    let keys = format!("vip: web, probe: {probes_enabled}, passive_check: {probes_enabled}");
+    let keys = format!(
+        "vip: web, scheduler: wlc, probe: {probes_enabled}, passive_check: {probes_enabled}"
+    );
     let entries = (1000..2000).map(|port: u16| {
         (
             format!(

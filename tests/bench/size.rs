@@ -108,8 +108,8 @@ fn lose_half(machines: u8) {
     // Without the service, the directors hold a lease also on a kernel without IPVS.
     let document = document_with_vips(machines, 1);
     let pool = document.split("services:").next().unwrap_or_default();
-    let _applied =
-        fleet.ctl.apply(&format!("{pool}    check: {{ kind: tcp }}\n"), &[]).expect_success();
+    let checked = pool.replace("check: none", "check: { kind: tcp }");
+    let _applied = fleet.ctl.apply(&checked, &[]).expect_success();
     std::thread::sleep(IDLE_MEASUREMENT_TIME);
     let (term, lost) = (fleet.metric("lvsmesh_raft_term"), (machines - 3) / 2);
     let ports =
@@ -266,7 +266,7 @@ pools:
     real_servers: [{real_servers}]
     check: none
 services:
-  - {{ name: web, vip: web, port: 80, protocol: tcp, forwarding: dr, pool: web }}
+  - {{ name: web, vip: web, port: 80, protocol: tcp, scheduler: wlc, forwarding: dr, pool: web }}
 ",
         vips.join(", ")
     )

@@ -139,7 +139,7 @@ fn document(targets: &Path, weight: u32) -> String {
     let servers = PORTS.map(server).collect::<Vec<_>>().join(", ");
     format!(
         "fleet: {{ name: {FLEET} }}
-vips: [{{ name: web, addresses: [192.168.3.100], interface: eth0, vrrp: {{ vrid: 51 }} }}]
+vips: [{{ name: web, addresses: [192.168.3.100], interface: eth0, attach: responder, vrrp: {{ vrid: 51 }} }}]
 pools:
   - {{ name: web, real_servers: [{servers}], check: {{ kind: tcp, interval: 100ms, retries: 0 }} }}
   - {{ name: found, discovery: {{ file: {{ path: {targets:?} }} }} }}

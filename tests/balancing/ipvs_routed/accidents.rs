@@ -371,12 +371,15 @@ fn a_firewall_on_one_director_is_reported_despite_synced_connections() {
             && probe.out.lines().all(|it| it.contains("lvs-3") == it.contains("failed")),
         "{probe:?}"
     );
-    for command in ["status", "events"] {
-        eventually(command, 3 * TIMEOUT, || {
+    for (command, expected_code) in [("status", 3), ("events", 0)] {
+        let code = eventually(command, 3 * TIMEOUT, || {
             connections.push(open_connections(&fleet, 1));
             std::thread::sleep(Duration::from_secs(1));
-            lvsctl(&fleet, command).contains("via lvs-3, probes fail").then_some(())
+            let output = fleet.ctl.run(&[command]);
+            assert!(matches!(output.code, 0 | 3), "{output:?}");
+            output.out.contains("via lvs-3, probes fail").then_some(output.code)
         });
+        assert_eq!(code, expected_code, "{command}");
     }
     fleet.network.lab.run_on("lvs-3", "grep -q 'ESTABLISHED SYNC' /proc/net/ip_vs_conn_sync");
     fleet.wait_until_ready();

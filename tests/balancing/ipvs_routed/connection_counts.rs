@@ -35,11 +35,17 @@ fn drain_discovery_and_plan_count_connections_on_non_leader_directors() {
         open_connections(&fleet, 20)
     };
     let (second, third) = (connect_through(2), connect_through(3));
-    let on_rs_2 = [&second.1, &third.1].into_iter().flatten().filter(|it| **it == Some(22)).count();
-    assert!(on_rs_2 > 1);
+    let [via_second, via_third] =
+        [&second.1, &third.1].map(|servers| servers.iter().filter(|it| **it == Some(22)).count());
+    assert!(via_second > 1 && via_third > 1);
+    let on_rs_2 = via_second + via_third;
 
-    std::fs::write(&plan, document("", "", "", equal_weights(1))).unwrap();
-    // The pool loses its discovery source, which makes the effect unpredictable, and the count a lower bound.
+    // Under another name, the pool does not keep the removed server for a drain.
+    let replaced = document("", "", "", equal_weights(1))
+        .replace("name: web, real_servers", "name: listed, real_servers")
+        .replace("pool: web", "pool: listed");
+    std::fs::write(&plan, replaced).unwrap();
+    // The service loses its discovery source, which makes the effect unpredictable, and the count a lower bound.
     let plan_output = fleet.ctl.run(&["plan", "-f", &plan.to_string_lossy()]).out;
     assert!(
         plan_output.contains(&format!("\nat least {on_rs_2} open connections are dropped")),
@@ -51,11 +57,9 @@ fn drain_discovery_and_plan_count_connections_on_non_leader_directors() {
 
     let address = real_server(2).1.to_string();
     let drain_result = fleet.ctl.run(&["drain", &address, "--wait", "--deadline", "2s"]);
-    assert!(
-        drain_result.code == 8
-            && drain_result.err.contains(&format!("{on_rs_2} connections on lvs-2, lvs-3")),
-        "{drain_result:?}"
-    );
+    let remaining =
+        format!("http: {via_second} connections on lvs-2; http: {via_third} connections on lvs-3");
+    assert!(drain_result.code == 8 && drain_result.err.contains(&remaining), "{drain_result:?}");
     lvsctl(&fleet, &format!("undrain {address}"));
 
     publish_targets(1);

@@ -189,7 +189,7 @@ fn directors_hash_identically_after_random_changes_and_a_reboot() {
             &(document(
                 "",
                 "",
-                ", check: { kind: tcp, interval: 2s }, slow_start: 5s",
+                ", check: { kind: tcp, interval: 2s }, new_servers: up, slow_start: 5s",
                 servers.clone(),
             ) + &udp),
         );

@@ -59,7 +59,7 @@ fn reboot(site: &mut Site, agent_starts_first: bool) {
     let start_agent = || {
         if has_agent {
             site.machine(LVS_1.0).run_ok("systemctl enable --now lvs-agent");
-            site.machine(LVS_1.0).retry_until_ok("lvsctl status");
+            site.machine(LVS_1.0).retry_until_ok("lvsctl status || [ $? = 3 ]");
         }
     };
     if agent_starts_first {

@@ -32,7 +32,8 @@ fn document(forwarding: &str, check_port: u16) -> String {
     format!(
         "fleet:
   name: lab
-  ipvs: {{ notrack: true, timeouts: {{ tcp: 77s }}, sync: {{ interface: eth0, id: 7 }} }}
+  no_quorum: strict
+  ipvs: {{ connections: drop, notrack: true, timeouts: {{ tcp: 77s }}, sync: {{ interface: eth0, id: 7 }} }}
 vips: [{{ name: web, addresses: [{VIP}], interface: eth0, vrrp: {{ vrid: 100, version: 2, priority: 150 }} }}]
 pools:
   - name: web
@@ -201,7 +202,7 @@ fn agent_programs_ipvs_for_a_keepalived_that_does_only_vrrp() {
     fleet.wait_until_held_by(LVS_1.0);
     apply(&fleet, &document("dr", 80));
     wait_until_served(&fleet.lab);
-    let drain = fleet.ctl.run(&["drain", RS_1.0]);
+    let drain = fleet.ctl.run(&["drain", RS_1.0, "--yes"]);
     assert!(drain.code == 0 && !drain.err.contains("no effect"), "{drain:?}");
     wait_for_weight(&fleet, LVS_1.0, 0);
 }

@@ -38,7 +38,7 @@ pub(crate) fn failover_sets(meter: &mut Meter, count: usize) {
     let numbers = 1..=u8::try_from(count).expect("each set has a VRID");
     let group = |number: u8| {
         let address = group_address(number);
-        let keys = format!("interface: eth0, vrrp: {{ vrid: {number} }}");
+        let keys = format!("interface: eth0, attach: responder, vrrp: {{ vrid: {number} }}");
         let set = if number == 1 { "default".to_owned() } else { format!("s{number}") };
         format!("- {{ name: g{number}, addresses: [{address}], failover_set: {set}, {keys} }}\n")
     };
@@ -64,7 +64,7 @@ fn service_document(count: usize) -> String {
     };
     let service = |number| {
         format!(
-            "- {{ name: s{number:05}, vip: web, port: {}, pool: s{number:05} }}\n",
+            "- {{ name: s{number:05}, vip: web, port: {}, scheduler: wlc, pool: s{number:05} }}\n",
             port(number)
         )
     };
