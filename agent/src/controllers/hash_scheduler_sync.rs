@@ -40,6 +40,9 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 /// longer, so further comparisons follow at growing intervals.
 const SETTLING_TIME: Duration = Duration::from_millis(250);
 
+/// Limits the share of time that a large table is being read while the state keeps changing.
+const DELAY_PER_REAL_SERVER: Duration = Duration::from_micros(500);
+
 /// Dependencies of the task that synchronizes the order of real servers.
 #[derive(Clone, Debug)]
 pub(crate) struct HashOrder {
@@ -87,7 +90,9 @@ pub(crate) async fn run(
             }
             delay = COMPARE_INTERVAL.min(delay * 3);
             if timeout(delay, applied.changed()).await.is_ok() {
-                delay = SETTLING_TIME;
+                let size =
+                    known.values().map(Vec::len).sum::<usize>().try_into().unwrap_or(u32::MAX);
+                delay = COMPARE_INTERVAL.min(SETTLING_TIME + DELAY_PER_REAL_SERVER * size);
                 sleep(delay).await;
             }
         }

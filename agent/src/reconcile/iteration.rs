@@ -193,7 +193,7 @@ impl<K: Kernel> RoundRunner<K> {
     fn update_plan(&mut self, applied: &Applied, holdings: &Holdings) {
         let holdings = Holdings {
             is_table_active: !self.ignores_table,
-            has_foreign_services: !self.report.foreign.is_empty(),
+            has_foreign_services: self.last_round.is_none() || !self.report.foreign.is_empty(),
             ..holdings.clone()
         };
         let change = self.planner.update_holding(&applied.state, &holdings);

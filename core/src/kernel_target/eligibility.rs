@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use super::connection_expiry::removes_unlisted_servers;
+use super::directors_in_pools::has_several_directors;
 use super::forwarding_setup;
 use super::lookup_cache::{LookupCache, ReportedConfig};
 use super::suspects::Suspicion;
@@ -19,6 +20,7 @@ use crate::model::{
 
 const NODE_REMOVED_REASON: &str =
     "its node was removed from the fleet; rejoin the node, or remove the real server from the pool";
+use crate::state::State;
 use crate::version::Feature;
 
 /// The eligibility decision for one real server and one VIP.
@@ -112,7 +114,7 @@ impl Remedy {
 ///   do not count, because they get no new connections.
 /// - A real server that has never been checked is up, unless `new_servers` makes it wait.
 /// - A real server that has left its list or its discovery source is omitted if the service does not drain it.
-/// - A real server whose drain is closed is never in the IPVS table.
+/// - A real server whose drain is closed is not in the IPVS table, but see [`relies_on_hashing`].
 /// - Overrides take precedence over the document's weight and the health check.
 pub(super) fn assess_real_servers<'a>(
     lookup: &mut LookupCache<'a>,
@@ -237,13 +239,7 @@ pub(super) fn assess_real_servers<'a>(
         let is_local_failure = uses_local_results()
             && !service.is_udp()
             && state.has_no_replicated_fault(&pool.name, assessment.real_server.socket_addr());
-        // A drained real server fails because it is restarted. If it left the table, it would return at another
-        // position, and connections to the other real servers would hash differently at the next failover.
-        let is_restarting = assessment.inputs.drain.is_some()
-            && service.is_tcp()
-            && service.scheduler == Scheduler::Mh
-            && service.persistence.timeout.is_zero()
-            && state.allows(Feature::KEPT_CONNECTIONS);
+        let is_restarting = assessment.inputs.drain.is_some() && relies_on_hashing(state, service);
         let keeps_hash_position = is_local_failure || is_restarting;
         if missing > 0 && assessment.real_server.weight > 0 {
             (assessment.serving, assessment.kept_by_min_healthy) = (true, true);
@@ -258,9 +254,26 @@ pub(super) fn assess_real_servers<'a>(
         }
     }
     for assessment in &mut assessments {
-        assessment.serving &= !assessment.inputs.drain.is_some_and(|(_, drain)| drain.closed);
+        // A machine that shuts down closes its TCP connections itself.
+        let is_removed =
+            |it: &Drain| it.closed && !(it.for_reboot && relies_on_hashing(state, service));
+        assessment.serving &= !assessment.inputs.drain.is_some_and(|(_, drain)| is_removed(drain));
     }
     assessments
+}
+
+/// Whether only hashing keeps the service's connections through a failover. A drained real server then stays in the
+/// table while it restarts. It would return at another position, and the other servers' connections would hash
+/// differently.
+fn relies_on_hashing(state: &State, service: &Service) -> bool {
+    let ipvs = &state.document().fleet.ipvs;
+    service.is_tcp()
+        && service.scheduler == Scheduler::Mh
+        && service.persistence.timeout.is_zero()
+        && ipvs.connections.are_kept()
+        && ipvs.sync.is_none()
+        && state.allows(Feature::KEPT_CONNECTIONS)
+        && has_several_directors(state)
 }
 
 /// Whether unhealthy real servers stay in the table with weight 0 for their open connections. Never for `dh`, whose

@@ -86,7 +86,9 @@ impl<'a> WeightScaler<'a> {
             return weight;
         }
         self.fitted.get(&real_server.socket_addr()).copied().unwrap_or_else(|| {
-            let listed = Some(inputs.listed_weight).filter(|it| *it > 0);
+            let removal = self.state.removal(&self.pool.name, real_server.socket_addr());
+            let listed = Some(removal.map_or(inputs.listed_weight, |it| it.server.weight))
+                .filter(|it| *it > 0);
             self.scale_weight(listed.unwrap_or(self.max_listed_weight), FULL_WEIGHT_TENTHS)
         })
     }

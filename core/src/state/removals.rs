@@ -16,7 +16,7 @@ use crate::version::Feature;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Removal {
     pub pool: String,
-    /// Its last settings, with weight 0.
+    /// Its last settings. `mh` goes on hashing with that weight.
     pub server: RealServer,
     /// Its index among the pool's real servers. It keeps its place, because hashing schedulers depend on the order.
     pub position: usize,
@@ -50,7 +50,7 @@ impl DrainingPool {
         removals.sort_by_key(|removal| removal.position);
         for removal in &mut removals {
             removal.position = removal.position.min(all.len());
-            all.insert(removal.position, removal.server);
+            all.insert(removal.position, RealServer { weight: 0, ..removal.server });
         }
         let removals = removals.into_iter().map(|it| (it.server.socket_addr(), it)).collect();
         Self { listed: listed.to_vec(), all, removals }
@@ -124,18 +124,23 @@ impl State {
             let kept: BTreeSet<SocketAddr> = listed.iter().map(RealServer::socket_addr).collect();
             for (position, server) in current.iter().enumerate() {
                 let address = server.socket_addr();
-                if kept.contains(&address) || with_changed_port(address, &kept).next().is_some() {
+                let is_same_destination = |other: &SocketAddr| {
+                    services.iter().all(|it| it.destination(*other) == it.destination(address))
+                };
+                if kept.contains(&address)
+                    || with_changed_port(address, &kept).any(is_same_destination)
+                {
                     continue;
                 }
-                let (revision, drain) = match self.removal(&pool.name, server.socket_addr()) {
-                    Some(ongoing) => (ongoing.revision, ongoing.drain),
-                    None => (self.revision() + 1, drain),
+                let (server, revision, drain) = match self.removal(&pool.name, address) {
+                    Some(ongoing) => (&ongoing.server, ongoing.revision, ongoing.drain),
+                    None => (server, self.revision() + 1, drain),
                 };
                 if services.iter().any(|service| drain.applies_to(service))
                     && self.may_have_connections(old, server)
                     && can_stay_beside(server, listed, next)
                 {
-                    let (pool, server) = (pool.name.clone(), RealServer { weight: 0, ..*server });
+                    let (pool, server) = (pool.name.clone(), *server);
                     removals.push(Removal { pool, server, position, revision, drain });
                 }
             }

@@ -281,7 +281,7 @@ fn is_reboot_noop(
 /// Returns the addresses that the request drains, each limited to the request's service if it names one.
 fn parse_targets(state: &State, request: &v1::DrainRequest) -> Result<Vec<Place>, CallError> {
     let v1::DrainRequest { what, for_reboot, service, .. } = request;
-    let places = resolve_target(state, what)?;
+    let places = resolve_listed_target(state, what)?;
     if service.is_empty() {
         return Ok(places);
     }
@@ -317,6 +317,23 @@ pub(crate) fn resolve_target(state: &State, target: &str) -> Result<Vec<Place>, 
         }
     }
     Ok(addresses.into_iter().map(Place::all_ports).collect())
+}
+
+/// Like [`resolve_target`], but `ADDRESS:PORT` may also be the IPVS destination of a real server that has port 0.
+pub(crate) fn resolve_listed_target(state: &State, target: &str) -> Result<Vec<Place>, CallError> {
+    let Ok(destination) = target.parse::<SocketAddr>() else {
+        return resolve_target(state, target);
+    };
+    let (document, exact) = (state.document(), Place::at(destination));
+    let without_port = Place { port: Some(0), ..exact.clone() };
+    let lists = |pool, place: &Place| state.real_servers(pool).iter().any(|it| place.has(it));
+    let mut marked = state.drains().map(|(it, _)| it).chain(state.overrides().map(|(it, _)| it));
+    let is_known =
+        marked.any(|it| exact.covers(it)) || document.pools.iter().any(|it| lists(it, &exact));
+    let services = document.services.iter().filter(|it| it.port() == destination.port());
+    let is_alias =
+        !is_known && services.flat_map(|it| document.tiers(it)).any(|it| lists(it, &without_port));
+    Ok(vec![if is_alias { without_port } else { exact }])
 }
 
 /// If `target` is a node, keeps only the addresses with which it has joined. A machine that drains itself has no

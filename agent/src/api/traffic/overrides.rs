@@ -11,7 +11,7 @@ use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use super::drain::{matching_real_servers, resolve_target};
+use super::drain::{matching_real_servers, resolve_listed_target};
 use super::last_server::Outages;
 use crate::api::changes::apply::validate_message_len;
 use crate::fleet::calls::call_error::CallError;
@@ -52,7 +52,7 @@ async fn execute_override(
 ) -> Result<v1::SetOverrideResponse, CallError> {
     let state = fleet.serving.state();
     let what = &request.what;
-    let places = resolve_target(&state, what)?;
+    let places = resolve_listed_target(&state, what)?;
     let is_affected =
         |real_server: &RealServer| verdict.is_some() || is_cleared(&state, &places, real_server);
     let selected = matching_real_servers(&state, &places, is_affected);

@@ -117,6 +117,26 @@ fn drained_real_server_keeps_its_hash_position_while_it_fails() {
     assert_eq!(fleet.table(), [(100, vec![(3, 0), (102, 3)])]);
 }
 
+#[test]
+fn closed_drain_keeps_the_hash_position_only_for_a_reboot() {
+    for (for_reboot, expected) in [(true, vec![(3, 0), (102, 3)]), (false, vec![(102, 3)])] {
+        let mut fleet = TestFleet::with_ready_nodes(hashed_document());
+        fleet.run_command(Command::Finalize { level: 11 });
+        let drain = Drain {
+            author: "ann".into(),
+            unix_ms: 0,
+            message: String::new(),
+            for_reboot,
+            closed: true,
+        };
+        fleet.run_command(Command::Drain {
+            places: vec![Place::all_ports(ip(3))],
+            drain: Some(drain),
+        });
+        assert_eq!(fleet.table(), [(100, expected)]);
+    }
+}
+
 fn large_pool(count: u16, weight: impl Fn(u16) -> u32) -> Document {
     let server = |it| RealServer::new(IpAddr::from([10, 0, 0, 0, 0, 0, 0, it]), 80, weight(it));
     let mut document = hashed_document();

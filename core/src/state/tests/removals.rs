@@ -211,6 +211,22 @@ fn drain_ends_when_the_server_is_known_to_be_idle_or_its_time_is_up() {
 }
 
 #[test]
+fn removed_server_hashes_with_its_last_weight() {
+    let with_weights = |hosts: &[u8]| {
+        let mut document = document(&[]);
+        let weighted = |host: &u8| RealServer { weight: (*host).into(), ..server(*host) };
+        document.pools[0].source = PoolSource::Listed(hosts.iter().map(weighted).collect());
+        document.services[0].scheduler = Scheduler::Mh;
+        document
+    };
+    let mut fleet = fleet_with(with_weights(&[1, 2, 3]));
+    change(&mut fleet, &with_weights(&[2, 3]), None);
+    change(&mut fleet, &with_weights(&[3]), None);
+    let table = plan_node(&fleet.state, NodeId(1), true).table;
+    assert!(table.values().flat_map(|it| it.resting.values()).eq(&[1, 2]), "{table:?}");
+}
+
+#[test]
 fn server_whose_port_changes_to_0_and_back_is_not_removed_and_keeps_its_override() {
     let mut fleet = fleet_with(document(&[1, 2]));
     override_server_2(&mut fleet);

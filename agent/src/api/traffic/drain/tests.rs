@@ -32,6 +32,17 @@ fn count_selected(state: &State, request: &v1::DrainRequest) -> Result<usize, St
 }
 
 #[test]
+fn destination_names_a_real_server_that_has_port_0() {
+    use lvsmesh_core::model::{Pool, RealServer};
+
+    let mut document = crate::fixtures::reference_document();
+    document.pools = vec![Pool::new("web", vec![RealServer::new([192, 0, 2, 1].into(), 0, 1)])];
+    let state = TestFleet::with_document(document).state;
+    assert_eq!(count_selected(&state, &drain_request("192.0.2.1:80")), Ok(1));
+    assert!(count_selected(&state, &drain_request("192.0.2.1:81")).is_err());
+}
+
+#[test]
 fn reported_address_follows_an_operators_drain_but_not_the_nodes_own() {
     let mut fleet = TestFleet::new();
     let registered = resolve_target(&fleet.state, "web-1").unwrap();

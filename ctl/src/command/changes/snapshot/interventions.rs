@@ -39,7 +39,11 @@ impl<'a> Interventions<'a> {
     }
 
     fn real_server_lines(&self) -> impl Iterator<Item = String> {
-        let drains = self.drains.iter().map(|(place, drain)| format!("{place}, {drain}"));
+        // A restored drain is not closed, because a new fleet has no connections.
+        let line = |&(place, drain): &(&Place, &Drain)| {
+            format!("{place}, {}", Drain { closed: false, ..drain.clone() })
+        };
+        let drains = self.drains.iter().map(line);
         drains.chain(self.overrides.iter().map(|(place, entry, _)| format!("{place}, {entry}")))
     }
 

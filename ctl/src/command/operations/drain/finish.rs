@@ -64,6 +64,7 @@ pub(super) async fn finish(
     if let Ok(remaining) = &counted {
         print_stderr(&format!("closing after {deadline}: {remaining}"));
     }
+    let for_reboot = close.for_reboot;
     warnings.extend(call_drain(client, close).await?.warnings);
     if let Some(inherited) = counted.ok().map(|it| it.inherited).filter(|count| *count > 0) {
         warnings.push(format!(
@@ -71,6 +72,9 @@ pub(super) async fn finish(
              ({inherited}); they reach the real server until it closes them or they expire"
         ));
     }
-    wait::wait_until_unlisted(client, drained, services, CLOSE_TIMEOUT).await?;
+    // For a reboot, it keeps its place in the services that hash.
+    if !for_reboot {
+        wait::wait_until_unlisted(client, drained, services, CLOSE_TIMEOUT).await?;
+    }
     Ok(Ending::Closed)
 }
