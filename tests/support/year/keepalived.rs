@@ -121,6 +121,8 @@ impl Site for KeepalivedSite {
         let daemon =
             Keepalived::start_with_config(&self.lab, self.lab.node(name), &self.config(name));
         self.daemons.insert(name, daemon);
+        // A reload would kill it until it has installed its signal handlers.
+        sleep(SETTLING_TIME);
     }
 
     fn set_pool(&mut self, pool: Pool) {
