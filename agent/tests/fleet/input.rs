@@ -117,9 +117,10 @@ async fn blocked_discovery_file_is_stale_and_does_not_delay_the_exit() {
 async fn refusal_of_a_large_document_is_short_and_counts_every_error() {
     const SERVERS: u32 = 30_000;
     let mut document = document_with_weight("web", 1);
-    // The port is in the wrong field, which makes two errors.
+    // The address has a port, and the port is out of range.
     let real_server = |number| v1::RealServer {
         address: format!("{}:80", Ipv4Addr::from_bits(0x0a00_0001 + number)),
+        port: Some(65_536),
         ..v1::RealServer::default()
     };
     document.pools[0].real_servers = (0..SERVERS).map(real_server).collect();
