@@ -53,7 +53,7 @@ use crate::fleet::local::passing_servers::PassingServers;
 use crate::health::on_demand::OnDemandChecks;
 use crate::raft::Applied;
 use bridges::Bridges;
-use consul::Consul;
+use consul::{Consul, ConsulConnections};
 use dns::Dns;
 use etcd::Etcd;
 use file::File;
@@ -76,6 +76,7 @@ const MIN_PROPOSAL_INTERVAL: Duration = Duration::from_secs(1);
 struct SourceContext<U> {
     warnings: SourceWarnings,
     secrets: Secrets,
+    consul_connections: ConsulConnections,
     push_queues: PushQueues,
     passing: PassingServers,
     checks: OnDemandChecks,
@@ -95,6 +96,7 @@ pub(crate) async fn run(
     let context = SourceContext {
         warnings,
         secrets,
+        consul_connections: ConsulConnections::default(),
         push_queues,
         passing: fleet.serving.passing.clone(),
         checks,
@@ -196,7 +198,10 @@ async fn run_source<P: Proposer, U: ConnectionTracker>(syncer: PoolSyncer<P, U>)
             syncer.run(Dns::new(source).with_recent_answers(recent.unwrap_or_default())).await;
         }
         Discovery::Http(source) => syncer.run(Http::new(source, &secrets)).await,
-        Discovery::Consul(source) => syncer.run(Consul::new(source, &secrets)).await,
+        Discovery::Consul(source) => {
+            let source = Consul::new(source, &secrets, &syncer.context.consul_connections);
+            syncer.run(source).await;
+        }
         Discovery::Etcd(source) => syncer.run(Etcd::new(source, &secrets)).await,
         Discovery::Kubernetes(source) => syncer.run(Kubernetes::new(source, &secrets)).await,
         Discovery::Nacos(source) => syncer.run(Nacos::new(source, &secrets)).await,

@@ -8,6 +8,7 @@ mod file_sd;
 mod instances;
 mod maintenance;
 mod partial_answers;
+mod random_subsets;
 mod reported_health;
 mod safeguards;
 mod warnings;
@@ -25,6 +26,7 @@ pub use file_sd::{Targets, targets};
 pub use instances::{InstanceHealth, Instances};
 pub use maintenance::drain_for_maintenance;
 pub use partial_answers::RecentAnswers;
+pub use random_subsets::DnsAnswer;
 pub use safeguards::Safeguards;
 pub use warnings::Warnings;
 

@@ -1,6 +1,7 @@
 //! A VIP without services, with tracking and notify scripts.
 
 mod exclusion;
+mod failback;
 mod guide;
 mod lost_half;
 mod on_call;

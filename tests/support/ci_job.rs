@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::connections::Connections;
-use crate::ctl::CtlOutput;
+use crate::ctl::{CtlOutput, Lvsctl};
 use crate::document::{CLIENT, VIP};
 use crate::pages::{HttpClient, fetch_server_name};
 use crate::{Fleet, timing};
@@ -109,7 +109,7 @@ fn judge_edit(
     let server = (VIP, 80).into();
     let client =
         HttpClient::start(fleet.client(), server, Duration::from_millis(100), request_timeout());
-    let job = run_job(fleet, edited);
+    let job = run_job(&fleet.ctl, "lvsctl apply", edited);
     let fate = match (has_document(fleet, base), revision() == old_revision) {
         (false, _) => Fate::Kept,
         (true, true) => Fate::Refused,
@@ -158,15 +158,21 @@ fn serves_new_clients(fleet: &Fleet) -> bool {
     served.is_some()
 }
 
-/// Runs the guide's job on the client's machine. The fleet's test credentials replace its login, and there is no Git.
-fn run_job(fleet: &Fleet, document: &str) -> CtlOutput {
+/// Runs the guide's job that previews `document` for a merge request.
+#[must_use]
+pub fn run_review_job(ctl: &Lvsctl, document: &str) -> CtlOutput {
+    run_job(ctl, "lvsctl lint", document)
+}
+
+/// Runs the guide's job that has `command`. The credentials of `ctl` replace its login, and there is no Git.
+fn run_job(ctl: &Lvsctl, command: &str, document: &str) -> CtlOutput {
     let guide = include_str!("../../docs/guides/ci.md");
     let mut blocks = guide.split("```sh\n").skip(1).filter_map(|it| it.split("```").next());
-    let job = blocks.find(|it| it.contains("lvsctl apply")).expect("the guide has the job");
+    let job = blocks.find(|it| it.contains(command)).expect("the guide has the job");
     let lines = job.lines().filter(|it| !it.contains("lvsctl login") && !it.contains("git log"));
 
-    let directory = &fleet.ctl.directory;
-    let lvsctl = fleet.ctl.command(&[]);
+    let directory = &ctl.directory;
+    let lvsctl = ctl.command(&[]);
     let words = std::iter::once(lvsctl.get_program()).chain(lvsctl.get_args());
     let words: Vec<String> = words.map(|word| format!("'{}'", word.to_string_lossy())).collect();
     let function = format!("lvsctl() {{ {} \"$@\"; }}", words.join(" "));
@@ -176,5 +182,5 @@ fn run_job(fleet: &Fleet, document: &str) -> CtlOutput {
     let mut shell = Command::new("sh");
     shell.arg("-c").arg(script).current_dir(directory);
     shell.env("HOME", directory).env("no_proxy", "*").env("commit", "an edit");
-    fleet.ctl.namespace.run_inside(|| shell.output()).expect("sh can be started").into()
+    ctl.namespace.run_inside(|| shell.output()).expect("sh can be started").into()
 }

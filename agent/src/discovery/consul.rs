@@ -1,14 +1,20 @@
 //! Consul discovery: the instances of a service in the catalog, and their health check status.
 //!
 //! Uses blocking queries instead of polling: a request with the last response's index returns when something changes.
+//! Its response is only a signal to read the instances, because Consul's streaming backend, which answers blocking
+//! queries since 1.10, does not say whether it has hidden any.
+
+mod connections;
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::discovery::{InstanceHealth, Instances, Targets, Warnings};
 use lvsmesh_core::model::{ConsulSource, RealServer};
 use serde::Deserialize;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::source::Source;
@@ -17,6 +23,8 @@ use crate::external_clients::consul as wire;
 use crate::external_clients::error::ClientError;
 use crate::external_clients::http_exchange::percent_encode;
 use crate::external_clients::secret_files::Secrets;
+use connections::AgentConnections;
+pub(super) use connections::ConsulConnections;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -27,6 +35,12 @@ const BLOCKING_QUERY_TIMEOUT: Duration = Duration::from_secs(8);
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const MIN_QUERY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Interval of a pool for which no blocking query is left.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Maximum time between two reads. Only a read shows that Consul has begun to hide instances which the pool never had.
+const MAX_READ_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Time for which instances stay after Consul has hidden them. Their health is unknown meanwhile.
 const HIDDEN_INSTANCES_TIMEOUT: Duration = Duration::from_secs(300);
@@ -39,12 +53,13 @@ const HIDDEN_INSTANCES_WARNING: &str = "the removal of real servers that Consul 
 pub(super) struct Consul {
     source: ConsulSource,
     api: wire::Consul,
-    /// `X-Consul-Index` of the last response, if any.
+    connections: Arc<AgentConnections>,
+    /// The right to keep a blocking query open.
+    watch_permit: Option<OwnedSemaphorePermit>,
+    /// `X-Consul-Index` for the next blocking query, or `None` if the next read is to provide it.
     last_consul_index: Option<u64>,
     /// The last result of `snapshot`. A changed ACL policy changes Consul's answer, but not its index.
     reported: Listing,
-    /// Result of a blocking query that `snapshot` has not returned yet.
-    unreported: Option<Listing>,
     /// The instances of the last unfiltered response that no response has listed since.
     last_unfiltered: Instances,
     /// When the current series of filtered responses began.
@@ -58,6 +73,15 @@ struct Listing {
     warnings: Warnings,
     /// Whether Consul reports that it has omitted instances which the token may not see.
     is_filtered: bool,
+}
+
+impl Listing {
+    /// Whether this response to a blocking query shows a change since the last `read`.
+    fn differs_from(&self, read: &Self) -> bool {
+        self.instances != read.instances
+            || self.warnings != read.warnings
+            || (self.is_filtered && !read.is_filtered)
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -137,15 +161,20 @@ impl Check {
 }
 
 impl Consul {
-    pub(super) fn new(source: &ConsulSource, secrets: &Secrets) -> Self {
+    pub(super) fn new(
+        source: &ConsulSource,
+        secrets: &Secrets,
+        connections: &ConsulConnections,
+    ) -> Self {
         let ConsulSource { url, token_file, verify, tls, .. } = source;
         let api = wire::Consul::new(url, token_file.as_deref(), (tls, *verify), secrets);
         Self {
             source: source.clone(),
             api,
+            connections: connections.to_agent(url),
+            watch_permit: None,
             last_consul_index: None,
             reported: Listing::default(),
-            unreported: None,
             last_unfiltered: Instances::default(),
             filtered_since: None,
         }
@@ -176,7 +205,8 @@ impl Consul {
         };
         let response = self.api.request(path.trim_end_matches(['?', '&']), None, timeout).await?;
         let index = response.headers.get("x-consul-index");
-        let index = index.and_then(|index| index.to_str().ok()?.parse().ok());
+        let index =
+            index.and_then(|index| index.to_str().ok()?.parse().ok()).filter(|&index| index > 0);
         let is_filtered = response
             .headers
             .get("x-consul-results-filtered-by-acls")
@@ -196,16 +226,15 @@ impl Consul {
         }
     }
 
-    fn have_hidden_instances_expired(&self) -> bool {
-        !self.last_unfiltered.is_empty()
-            && self.filtered_since.is_some_and(|it| it.elapsed() >= HIDDEN_INSTANCES_TIMEOUT)
+    fn keeps_hidden_instances(&self) -> bool {
+        self.filtered_since.is_some() && !self.last_unfiltered.is_empty()
     }
 
     /// Adds the instances that have been missing ever since Consul began to filter its responses.
     fn keep_hidden_instances(&mut self, listing: Listing) -> Targets {
         let Listing { mut instances, mut warnings, is_filtered } = listing;
         self.filtered_since = is_filtered.then(|| self.filtered_since.unwrap_or_else(Instant::now));
-        if self.have_hidden_instances_expired() {
+        if self.filtered_since.is_some_and(|it| it.elapsed() >= HIDDEN_INSTANCES_TIMEOUT) {
             self.last_unfiltered = Instances::default();
         }
         if is_filtered {
@@ -225,43 +254,39 @@ impl Source for Consul {
     type Error = ConsulError;
 
     async fn wait_until_due(&mut self) {
-        sleep(if self.last_consul_index.is_some() { MIN_QUERY_INTERVAL } else { RETRY_DELAY })
-            .await;
+        if self.last_consul_index.is_none() {
+            return sleep(RETRY_DELAY).await;
+        }
+        self.watch_permit = self.watch_permit.take().or_else(|| self.connections.try_watch());
+        if self.watch_permit.is_none() {
+            self.last_consul_index = None;
+            return sleep(POLL_INTERVAL).await;
+        }
+        let read_at = Instant::now() + MAX_READ_INTERVAL;
         while let Some(last_index) = self.last_consul_index {
+            sleep(MIN_QUERY_INTERVAL).await;
             let retry_at = Instant::now() + RETRY_DELAY;
-            match self.fetch_instances(Some(last_index)).await {
-                Ok((index, found))
-                    if index == Some(last_index)
-                        && found == self.reported
-                        && !self.have_hidden_instances_expired() =>
-                {
-                    sleep(MIN_QUERY_INTERVAL).await;
-                }
-                Ok((index, found)) => {
-                    // An index that goes backwards indicates that Consul was reset (Consul documentation, "Blocking
-                    // Queries").
-                    self.last_consul_index = index.filter(|&index| index >= last_index);
-                    self.unreported = Some(found);
-                    return;
-                }
+            let Ok((index, found)) = self.fetch_instances(Some(last_index)).await else {
                 // The next snapshot reports the error.
-                Err(_) => {
-                    self.last_consul_index = None;
-                    sleep_until(retry_at).await;
-                }
+                self.last_consul_index = None;
+                return sleep_until(retry_at).await;
+            };
+            // An index that goes backwards indicates that Consul was reset (Consul documentation, "Blocking Queries").
+            self.last_consul_index = index.filter(|&index| index >= last_index);
+            if found.differs_from(&self.reported)
+                || self.keeps_hidden_instances()
+                || Instant::now() >= read_at
+            {
+                return;
             }
         }
     }
 
     async fn snapshot(&mut self) -> Result<Targets, ConsulError> {
-        let found = if let Some(pending) = self.unreported.take() {
-            pending
-        } else {
-            let result = self.fetch_instances(None).await;
-            self.last_consul_index =
-                result.as_ref().ok().and_then(|(index, _)| *index).filter(|&index| index > 0);
-            result?.1
-        };
+        let result = self.connections.read(self.fetch_instances(None)).await;
+        let (index, found) = result.inspect_err(|_| self.last_consul_index = None)?;
+        // The streaming backend may count differently, so its own index is the one to wait for.
+        self.last_consul_index = self.last_consul_index.or(index);
         self.reported.clone_from(&found);
         if found.instances.is_empty() {
             return Err(ConsulError::Empty);
@@ -358,7 +383,8 @@ mod tests {
             verify: true,
             tls: Default::default(),
         };
-        let mut consul = Consul::new(&source, &Secrets::below("/".as_ref()));
+        let mut consul =
+            Consul::new(&source, &Secrets::below("/".as_ref()), &ConsulConnections::default());
         let count_kept = |consul: &mut Consul, listed: u8, is_filtered: bool| {
             let servers = (1..=listed).map(|host| RealServer::new([10, 0, 0, host].into(), 80, 1));
             let instances = Instances::healthy(servers);

@@ -1,5 +1,8 @@
 //! DNS discovery: SRV records (RFC 2782) and their targets' addresses, or A or AAAA records with a configured port.
 //!
+//! Each poll asks the name servers in their listed order, as resolv.conf(5) prescribes, and takes all its records from
+//! the first that responds. A later one may have another view of the zone.
+//!
 //! If the address of one target cannot be resolved, the whole snapshot fails. Leaving the target out would remove it
 //! from the pool.
 
@@ -14,19 +17,25 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hickory_resolver::lookup::Lookup;
 use hickory_resolver::net::NetError;
 use hickory_resolver::proto::ProtoError;
 use hickory_resolver::proto::rr::rdata::SRV;
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
-use lvsmesh_core::discovery::{Instances, RecentAnswers, Targets};
+use lvsmesh_core::discovery::{DnsAnswer, Instances, RecentAnswers, Targets};
 use lvsmesh_core::model::{DnsRecord, DnsSource, RealServer};
-use tokio::time::{sleep, timeout};
+use lvsmesh_core::time::{Mono, nanos};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::source::Source;
-use name_servers::NameServers;
 pub(super) use name_servers::ResolvConf;
+use name_servers::{NameServer, Session};
 
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time in which one name server must provide all records.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time for repeating a query whose answer lacks a server. A removal is delayed by at most this.
+const REPEAT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Maximum DNS queries in flight: half of the resolver library's limit for one connection.
 const MAX_CONCURRENT_QUERIES: usize = 16;
@@ -35,9 +44,9 @@ const MAX_CONCURRENT_QUERIES: usize = 16;
 pub(super) struct Dns {
     source: DnsSource,
     pub(super) resolv_conf: ResolvConf,
-    /// Cached resolvers. If `None`, the next snapshot creates them.
-    name_servers: Option<NameServers>,
+    name_servers: Vec<NameServer>,
     recent_answers: RecentAnswers,
+    started_at: Instant,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -72,8 +81,9 @@ impl Dns {
         Self {
             source: source.clone(),
             resolv_conf: ResolvConf::default(),
-            name_servers: None,
+            name_servers: Vec::new(),
             recent_answers: RecentAnswers::default(),
+            started_at: Instant::now(),
         }
     }
 
@@ -81,36 +91,60 @@ impl Dns {
         Self { recent_answers, ..self }
     }
 
-    async fn resolve_real_servers(&mut self) -> Result<Vec<RealServer>, ResolveError> {
+    async fn poll(&mut self) -> Result<Targets, ResolveError> {
         let name = parse_fqdn(&self.source.name)?;
         // Read resolv.conf every time, because it may change while the previous servers still respond.
         let addresses = match self.source.servers.as_slice() {
             [] => self.resolv_conf.read_name_servers().await?,
             configured => configured.to_vec(),
         };
-        let servers =
-            match self.name_servers.take().filter(|servers| servers.has_addresses(&addresses)) {
-                Some(servers) => servers,
-                None => NameServers::new(addresses)?,
-            };
-        let servers = self.name_servers.insert(servers);
-        let record_type = match self.source.record {
-            DnsRecord::Srv => RecordType::SRV,
-            DnsRecord::A => RecordType::A,
-            DnsRecord::Aaaa => RecordType::AAAA,
-        };
-        servers.start_poll(&name, record_type)?;
-        Ok(match self.source.record {
-            DnsRecord::Srv => resolve_srv(servers, &name).await?,
-            DnsRecord::A | DnsRecord::Aaaa => {
-                let port = self.source.port.ok_or(ResolveError::MissingPort)?;
-                resolve_addresses(servers, &name, record_type)
-                    .await?
-                    .into_iter()
-                    .map(|address| RealServer::new(address, port, self.source.weight))
-                    .collect()
+        if !self.name_servers.iter().map(|it| &it.address).eq(&addresses) {
+            self.name_servers = addresses.into_iter().map(NameServer::new).collect();
+        }
+        let mut first_failure = None;
+        for server in &mut self.name_servers {
+            let session = server.start_poll(&name, record_type(self.source.record))?;
+            let result = timeout(SERVER_TIMEOUT, resolve(&session, &name, &self.source)).await;
+            match result.unwrap_or(Err(ResolveError::Timeout(SERVER_TIMEOUT))) {
+                Err(error @ (ResolveError::Lookup(_) | ResolveError::Timeout(_))) => {
+                    server.forget_tcp_failure();
+                    first_failure.get_or_insert((server.address, error));
+                }
+                result => {
+                    let warning = first_failure.map(|(failed, error)| {
+                        format!(
+                            "name server {failed}, for which {} answers: {error}",
+                            server.address
+                        )
+                    });
+                    let mut found = self.fill_in(result?, &session, &name).await;
+                    found.ignored.extend(warning);
+                    return Ok(found);
+                }
             }
-        })
+        }
+        Err(first_failure.map_or(ResolveError::Lookup(NetError::NoConnections), |(_, error)| error))
+    }
+
+    /// Adds the servers that stay although `answer` lacks them. An empty answer stays empty, because it removes no
+    /// server anyway.
+    async fn fill_in(&mut self, answer: DnsAnswer, session: &Session, name: &Name) -> Targets {
+        if answer.real_servers.is_empty() {
+            return Targets::default();
+        }
+        let now = || Mono(nanos(self.started_at.elapsed()));
+        self.recent_answers.record(&answer, now());
+        let deadline = Instant::now() + REPEAT_TIMEOUT;
+        while self.recent_answers.needs_repeat()
+            && let Ok(Ok(answer)) = timeout_at(deadline, resolve(session, name, &self.source)).await
+            && !answer.real_servers.is_empty()
+        {
+            self.recent_answers.record(&answer, now());
+        }
+        let (real_servers, warning) = self.recent_answers.finish_poll(session.may_be_partial());
+        let mut found = Instances::healthy(real_servers).into_targets();
+        found.ignored.extend(warning);
+        found
     }
 }
 
@@ -122,20 +156,39 @@ impl Source for Dns {
     }
 
     async fn snapshot(&mut self) -> Result<Targets, DnsError> {
-        let result = timeout(SNAPSHOT_TIMEOUT, self.resolve_real_servers())
-            .await
-            .unwrap_or(Err(ResolveError::Timeout(SNAPSHOT_TIMEOUT)));
-        if result.is_err() {
-            // Reconnect for the next snapshot.
-            self.name_servers = self.name_servers.take().and_then(|it| it.reconnect().ok());
-        }
-        let real_servers =
-            result.map_err(|cause| DnsError { name: self.source.name.clone(), cause })?;
-        let mut found = Instances::healthy(real_servers).into_targets();
-        let may_be_partial = self.name_servers.as_ref().is_some_and(NameServers::may_be_partial);
-        found.ignored.extend(self.recent_answers.fill_in(&mut found.real_servers, may_be_partial));
-        Ok(found)
+        self.poll().await.map_err(|cause| DnsError { name: self.source.name.clone(), cause })
     }
+}
+
+const fn record_type(record: DnsRecord) -> RecordType {
+    match record {
+        DnsRecord::Srv => RecordType::SRV,
+        DnsRecord::A => RecordType::A,
+        DnsRecord::Aaaa => RecordType::AAAA,
+    }
+}
+
+/// Looks up the source's real servers once.
+async fn resolve(
+    session: &Session,
+    name: &Name,
+    source: &DnsSource,
+) -> Result<DnsAnswer, ResolveError> {
+    let record_type = record_type(source.record);
+    let Some(answer) = session.lookup(name, record_type).await? else {
+        return Ok(DnsAnswer::default());
+    };
+    let real_servers = match source.record {
+        DnsRecord::Srv => resolve_srv(session, &answer).await?,
+        DnsRecord::A | DnsRecord::Aaaa => {
+            let port = source.port.ok_or(ResolveError::MissingPort)?;
+            let addresses = answer.answers().iter().filter_map(record_address);
+            addresses.map(|address| RealServer::new(address, port, source.weight)).collect()
+        }
+    };
+    let records = answer.answers().iter().filter(|it| it.record_type() == record_type);
+    let ttl = Duration::from_secs(records.map(|it| it.ttl).min().unwrap_or_default().into());
+    Ok(DnsAnswer { real_servers, ttl, is_authoritative: answer.message().metadata.authoritative })
 }
 
 fn parse_fqdn(name: &str) -> Result<Name, ResolveError> {
@@ -156,22 +209,22 @@ fn record_address(record: &Record) -> Option<IpAddr> {
 }
 
 async fn resolve_addresses(
-    servers: &NameServers,
+    session: &Session,
     name: &Name,
     record_type: RecordType,
 ) -> Result<Vec<IpAddr>, ResolveError> {
-    let answer = servers.lookup(name, record_type).await?;
+    let answer = session.lookup(name, record_type).await?;
     Ok(answer.iter().flat_map(|answer| answer.answers()).filter_map(record_address).collect())
 }
 
 /// Resolves an SRV target to its IPv4 addresses, or to its IPv6 addresses if it has no IPv4 address.
 async fn resolve_srv_target(
-    servers: &NameServers,
+    session: &Session,
     name: Name,
 ) -> Result<(Name, Vec<IpAddr>), ResolveError> {
-    let mut addresses = resolve_addresses(servers, &name, RecordType::A).await?;
+    let mut addresses = resolve_addresses(session, &name, RecordType::A).await?;
     if addresses.is_empty() {
-        addresses = resolve_addresses(servers, &name, RecordType::AAAA).await?;
+        addresses = resolve_addresses(session, &name, RecordType::AAAA).await?;
     }
     if addresses.is_empty() {
         Err(ResolveError::TargetWithoutAddress(Box::new(name)))
@@ -180,10 +233,7 @@ async fn resolve_srv_target(
     }
 }
 
-async fn resolve_srv(servers: &NameServers, name: &Name) -> Result<Vec<RealServer>, ResolveError> {
-    let Some(answer) = servers.lookup(name, RecordType::SRV).await? else {
-        return Ok(Vec::new());
-    };
+async fn resolve_srv(session: &Session, answer: &Lookup) -> Result<Vec<RealServer>, ResolveError> {
     #[expect(clippy::wildcard_enum_match_arm, reason = "an open set: DNS record types")]
     let services = answer.answers().iter().filter_map(|record| match &record.data {
         RData::SRV(service) => Some(service.clone()),
@@ -204,7 +254,7 @@ async fn resolve_srv(servers: &NameServers, name: &Name) -> Result<Vec<RealServe
         .map(|service| service.target.clone())
         .filter(|name| !targets.contains_key(name))
         .collect();
-    let queries = stream::iter(missing).map(|name| resolve_srv_target(servers, name));
+    let queries = stream::iter(missing).map(|name| resolve_srv_target(session, name));
     let resolved: Vec<_> = queries.buffered(MAX_CONCURRENT_QUERIES).try_collect().await?;
     targets.extend(resolved);
 

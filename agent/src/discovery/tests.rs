@@ -1,5 +1,7 @@
 mod consul_health;
+mod consul_queries;
 mod empty_service;
+mod name_servers;
 mod partial_dns;
 
 use std::collections::BTreeSet;
@@ -109,6 +111,7 @@ async fn run_discovery(
     let context = SourceContext {
         warnings,
         secrets,
+        consul_connections: ConsulConnections::default(),
         push_queues: PushQueues::default(),
         passing: PassingServers::default(),
         checks: OnDemandChecks::default(),
@@ -194,6 +197,8 @@ struct MockNameServer {
     records: Arc<Mutex<Option<Vec<Record>>>>,
     response_count: Arc<Mutex<usize>>,
     ignores_tcp: Arc<AtomicBool>,
+    /// Each open TCP connection holds a receiver.
+    connections: watch::Sender<()>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -206,6 +211,8 @@ struct ServerOptions {
     /// Whether SRV responses include the targets' addresses.
     sends_additionals: bool,
     udp_delay: Duration,
+    /// Each answer has only this many records, and starts that many further on than the one before.
+    rotating_subset: Option<usize>,
 }
 
 impl MockNameServer {
@@ -226,18 +233,22 @@ impl MockNameServer {
             records: Arc::default(),
             response_count: Arc::default(),
             ignores_tcp: Arc::default(),
+            connections: watch::Sender::default(),
         };
         if options.supports_tcp {
             let listener = TcpListener::bind(address).await.unwrap();
             let (records, response_count) =
                 (Arc::clone(&server.records), Arc::clone(&server.response_count));
             let ignores_tcp = Arc::clone(&server.ignores_tcp);
+            let connections = server.connections.clone();
             tokio::spawn(async move {
                 while let Ok((mut stream, _)) = listener.accept().await {
                     let ignores_tcp = Arc::clone(&ignores_tcp);
                     let (records, response_count) =
                         (Arc::clone(&records), Arc::clone(&response_count));
+                    let open = connections.subscribe();
                     tokio::spawn(async move {
+                        let _open = open;
                         while let Ok(length) = stream.read_u16().await {
                             let mut query = vec![0; length.into()];
                             stream.read_exact(&mut query).await.unwrap();
@@ -249,8 +260,8 @@ impl MockNameServer {
                                 continue;
                             };
                             *response_count.lock().unwrap() += 1;
-                            stream.write_u16(answer.len().try_into().unwrap()).await.unwrap();
-                            stream.write_all(&answer).await.unwrap();
+                            let length = u16::try_from(answer.len()).unwrap().to_be_bytes();
+                            stream.write_all(&[&length, &answer[..]].concat()).await.unwrap();
                         }
                     });
                 }
@@ -288,12 +299,15 @@ fn build_response(
     is_tcp: bool,
 ) -> Option<Vec<u8>> {
     let request = Message::from_vec(query_bytes).unwrap();
-    let records = records.lock().unwrap().clone()?;
+    let mut records = records.lock().unwrap();
+    let records = records.as_mut()?;
+    records.rotate_left(options.rotating_subset.unwrap_or(0));
     let query = request.queries[0].clone();
     let mut answer = Message::new(request.metadata.id, MessageType::Response, OpCode::Query);
     let udp_limit =
         if request.edns.is_some() { options.max_edns_answers } else { options.max_udp_answers };
-    let max_answers = udp_limit.filter(|_| !is_tcp).unwrap_or(usize::MAX);
+    let max_answers =
+        udp_limit.filter(|_| !is_tcp).or(options.rotating_subset).unwrap_or(usize::MAX);
     let matching = records.iter().filter(|record| {
         record.name == *query.name() && record.record_type() == query.query_type()
     });
@@ -442,7 +456,7 @@ async fn srv_targets_are_resolved_concurrently() {
     assert_eq!(format_real_servers(source.snapshot().await).len(), 100);
 }
 
-/// The old server keeps returning NXDOMAIN, which is a valid answer, so no error forces a reconnect.
+/// The old server keeps returning NXDOMAIN, which is a valid answer.
 #[tokio::test]
 async fn changed_resolv_conf_applies_to_next_query() {
     let directory = tempfile::tempdir().unwrap();

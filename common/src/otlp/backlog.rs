@@ -39,12 +39,9 @@ fn count_dropped(signal: Signal, items: usize) {
     DROPPED_ITEMS[signal as usize].fetch_add(items as u64, Ordering::Relaxed);
 }
 
-/// Returns for how long a batch is retried. The next batch of metrics supersedes a lost one.
-const fn retry_period(signal: Signal) -> Duration {
-    match signal {
-        Signal::Traces | Signal::Logs => Duration::from_secs(60),
-        Signal::Metrics => Duration::from_secs(1),
-    }
+/// Returns for how long a batch is retried.
+const fn retry_period(is_superseded: bool) -> Duration {
+    Duration::from_secs(if is_superseded { 1 } else { 60 })
 }
 
 /// A problem with the export of a signal, worth one warning.
@@ -94,9 +91,11 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Returns a backlog and its task, which ends soon after `is_closing` becomes true.
+    /// Returns a backlog and its task, which ends soon after `is_closing` becomes true. A batch `is_superseded` if
+    /// the next one makes up for its loss, as with cumulative metrics.
     pub(super) fn new<T: Transport>(
         signal: Signal,
+        is_superseded: bool,
         transport: T,
         is_closing: watch::Receiver<bool>,
         report: fn(&Problem),
@@ -105,6 +104,7 @@ impl Backlog {
         let has_overflowed = Arc::<AtomicBool>::default();
         let sender = Sender {
             signal,
+            retry_period: retry_period(is_superseded),
             transport,
             is_closing,
             report,
@@ -156,13 +156,14 @@ impl Outage {
     }
 
     /// Whether an attempt has failed after the retry period of a batch.
-    fn has_outlasted(&self, signal: Signal, queued_at: Instant) -> bool {
-        self.failed_at >= queued_at + retry_period(signal)
+    fn has_outlasted(&self, retry_period: Duration, queued_at: Instant) -> bool {
+        self.failed_at >= queued_at + retry_period
     }
 }
 
 struct Sender<T> {
     signal: Signal,
+    retry_period: Duration,
     transport: T,
     is_closing: watch::Receiver<bool>,
     report: fn(&Problem),
@@ -220,7 +221,7 @@ impl<T: Transport> Sender<T> {
     async fn wait_for_attempt(&mut self, batch: &Batch) -> Result<(), String> {
         let Some(outage) = &self.outage else { return Ok(()) };
         let give_up = || outage.failure.reason.clone();
-        if outage.has_outlasted(self.signal, batch.queued_at) {
+        if outage.has_outlasted(self.retry_period, batch.queued_at) {
             return Err(give_up());
         }
         tokio::select! {
@@ -300,7 +301,7 @@ mod tests {
     }
 
     impl Bench {
-        /// Uses the signal with the shortest retry period.
+        /// Uses the shortest retry period.
         async fn start(retry: Option<Retry>) -> Self {
             let counter = COUNTER.lock().await;
             DROPPED_ITEMS[Signal::Metrics as usize].store(0, Ordering::Relaxed);
@@ -308,7 +309,8 @@ mod tests {
             let receiver = Arc::new(Mutex::new(Receiver { retry, ..Receiver::default() }));
             let (is_closing, closing) = watch::channel(false);
             let report = |problem: &Problem| PROBLEMS.with_borrow_mut(|it| it.push(problem.kind));
-            let (backlog, task) = Backlog::new(Signal::Metrics, receiver.clone(), closing, report);
+            let (backlog, task) =
+                Backlog::new(Signal::Metrics, true, receiver.clone(), closing, report);
             Self { backlog, receiver, is_closing, task: tokio::spawn(task), _counter: counter }
         }
 
@@ -343,7 +345,7 @@ mod tests {
         let last_attempt = |retry| {
             let (start, failure) = (Instant::now(), Failure { reason: String::new(), retry });
             let mut outage = Outage::new(failure.clone(), start, None);
-            while !outage.has_outlasted(Signal::Logs, start) {
+            while !outage.has_outlasted(retry_period(false), start) {
                 outage = Outage::new(failure.clone(), outage.retry_at, Some(&outage));
             }
             (outage.failed_at - start).as_secs()

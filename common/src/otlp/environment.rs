@@ -40,7 +40,7 @@ impl Environment {
         }))
     }
 
-    fn new(variables: impl Iterator<Item = (String, String)>) -> Self {
+    pub(super) fn new(variables: impl Iterator<Item = (String, String)>) -> Self {
         let is_set = |(name, value): &(String, String)| {
             name.starts_with("OTEL_") && !value.trim().is_empty()
         };

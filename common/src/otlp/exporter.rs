@@ -72,8 +72,7 @@ impl Exports {
         &mut self,
         endpoint: &Endpoint,
     ) -> Result<PeriodicReader<impl PushMetricExporter + use<>>, SetupError> {
-        let temporality = self.environment.temporality();
-        let exporter = Exporter { temporality, ..self.start(endpoint, Signal::Metrics)? };
+        let exporter = self.start(endpoint, Signal::Metrics)?;
         let interval = self.environment.metric_interval().unwrap_or(Duration::from_secs(60));
         Ok(PeriodicReader::builder(exporter).with_interval(interval).build())
     }
@@ -82,8 +81,10 @@ impl Exports {
         self.environment.check_sdk_disabled();
         let client = Client::new(endpoint, signal, &mut self.environment)?;
         let (compresses, uses_tls) = (client.needs_compressed_body(), client.uses_tls);
+        let temporality = (signal == Signal::Metrics).then(|| self.environment.temporality());
+        let is_superseded = temporality == Some(Temporality::Cumulative);
         let (backlog, task) =
-            Backlog::new(signal, client, self.is_closing.subscribe(), self.report);
+            Backlog::new(signal, is_superseded, client, self.is_closing.subscribe(), self.report);
         self.tasks.spawn(task);
         Ok(Exporter {
             backlog,
@@ -91,7 +92,7 @@ impl Exports {
             uses_tls,
             queued: Arc::default(),
             resource: ResourceAttributesWithSchema::default(),
-            temporality: Temporality::default(),
+            temporality: temporality.unwrap_or_default(),
         })
     }
 
@@ -264,6 +265,24 @@ mod tests {
 
     use super::*;
     use crate::otlp::dropped_items;
+
+    #[tokio::test]
+    async fn delta_metrics_are_retried_for_longer_than_a_second() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        let variable = ("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE".into(), "delta".into());
+        let environment = Environment::new([variable].into_iter());
+        let mut exports = Exports { environment, ..Exports::new(|_| {}) };
+        let exporter = exports.start(&Endpoint { endpoint, http: true }, Signal::Metrics).unwrap();
+        exporter.backlog.push(vec![0], 1);
+        // The fourth attempt is the first after a second.
+        for _ in 0..5 {
+            tokio::time::timeout(Duration::from_secs(20), listener.accept())
+                .await
+                .unwrap()
+                .unwrap();
+        }
+    }
 
     #[tokio::test]
     async fn full_queue_counts_what_it_drops_until_a_batch_is_exported() {

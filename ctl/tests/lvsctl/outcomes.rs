@@ -70,7 +70,7 @@ async fn every_command_that_changes_something_admits_an_unknown_outcome() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn plan_warns_if_the_leader_has_not_confirmed_its_revision() {
+async fn plan_fails_if_the_leader_has_not_confirmed_its_revision() {
     let fleet = Fleet::with_document(DOCUMENT).await;
     let (_directory, path) = write_temp_file(DOCUMENT);
     for (stale, revision, expected) in [(false, 4, false), (true, 4, true), (false, 5, true)] {
@@ -80,6 +80,7 @@ async fn plan_warns_if_the_leader_has_not_confirmed_its_revision() {
         let output = fleet.run(&format!("plan -f {path} -o json")).await;
         let json: serde_json::Value = serde_json::from_str(&output.stdout).unwrap();
         assert_eq!(json["stale"], expected);
+        assert_eq!(output.code, if expected { 6 } else { 3 });
         assert_eq!(output.stderr.contains("may be out of date"), expected, "{}", output.stderr);
     }
 }

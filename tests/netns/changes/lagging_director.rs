@@ -1,11 +1,14 @@
-//! Previews, guards and edits through a director that is cut off from its peers, and has missed a change.
+//! Previews, guards and edits through a director that has missed a change.
 
 use std::time::Duration;
 
+use lvsmesh_tests::ci_job::run_review_job;
 use lvsmesh_tests::ctl::{CtlOutput, Lvsctl};
+use lvsmesh_tests::disk::SmallDisk;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, LVS_3, VIP};
 use lvsmesh_tests::fleet::Options;
 use lvsmesh_tests::{Fleet, Lab, eventually};
+use nix::sys::signal::Signal;
 
 const DIRECTOR: &[&str] = &["director"];
 
@@ -54,13 +57,12 @@ fn with_real_servers(count: u8) -> Document {
 fn plan(ctl: &Lvsctl, document: &Document, format: &str) -> CtlOutput {
     let file = ctl.directory.join("planned.yaml");
     std::fs::write(&file, document.to_yaml()).expect("the lab's directory is writable");
-    let output = ctl.run(&["plan", "-f", &file.to_string_lossy(), "-o", format]);
-    assert!(matches!(output.code, 0 | 3), "{output:#?}");
-    output
+    ctl.run(&["plan", "-f", &file.to_string_lossy(), "-o", format])
 }
 
 fn plan_json(ctl: &Lvsctl, document: &Document) -> serde_json::Value {
-    serde_json::from_str(&plan(ctl, document, "json").out).expect("lvsctl prints JSON")
+    let output = plan(ctl, document, "json");
+    serde_json::from_str(&output.out).unwrap_or_else(|_| panic!("{output:#?}"))
 }
 
 #[test]
@@ -75,10 +77,41 @@ fn plan_uses_the_leaders_revision_or_says_that_it_may_be_out_of_date() {
 
     let planned = plan(&lagging, &old, "table");
     assert!(format!("{}{}", planned.out, planned.err).contains("out of date"), "{planned:#?}");
+    let review = run_review_job(&lagging, &old.to_yaml());
+    assert!(planned.code == 6 && review.code != 0, "{planned:#?} {review:#?}");
 
     fleet.kill(LVS_3.0);
     let planned = plan_json(&fleet.ctl, &old);
     assert_eq!(planned["stale"], true, "{planned:#}");
+}
+
+#[test]
+fn review_job_sees_an_outage_through_a_director_whose_disk_is_full() {
+    let mut fleet = Fleet::start();
+    let old = Document::vip_only();
+    fleet.apply(&old);
+    fleet.agent_mut(LVS_2.0).stop_with(Signal::SIGTERM);
+    let disk = SmallDisk::mount_over(&fleet.agent(LVS_2.0).data_directory(), 4 << 10);
+    fleet.agent_mut(LVS_2.0).start();
+    fleet.wait_until_held_by(LVS_1.0);
+    disk.fill();
+    let current = fleet.ctl_via(LVS_1.0);
+    let mut weight = 0;
+    eventually("its log is full", Duration::from_secs(60), || {
+        weight += 1;
+        let server = |port| format!("{{ address: 10.9.0.1, port: {port}, weight: {weight} }}");
+        let servers = Vec::from_iter((1..=2000).map(server)).join(", ");
+        let pools_and_services = format!("pools: [{{ name: bulk, real_servers: [{servers}] }}]\n");
+        fleet.apply(&Document { pools_and_services, ..old.clone() });
+        current.status()?.all_warnings().contains("No space left on device").then_some(())
+    });
+    let missed = Document { addresses: format!("{VIP}, 192.168.3.110"), ..old.clone() };
+    let _applied = current.apply(&missed.to_yaml(), &[]).expect_success();
+
+    let lagging = fleet.ctl_via(LVS_2.0);
+    let harmful = run_review_job(&lagging, &old.to_yaml());
+    assert!(harmful.code != 0 && harmful.out.contains("OUTAGE"), "{harmful:#?}");
+    let _harmless = run_review_job(&lagging, &missed.to_yaml()).expect_success();
 }
 
 #[test]

@@ -145,8 +145,15 @@ async fn execute_drain(
         response.warnings.extend(drain_warnings(&state, &request.service, &selected));
         response.warnings.extend(foreign_master_warnings(fleet, &request.service, &selected).await);
     }
+    // `lvsctl undrain` learns from this response that the name means a director, whose undrain is then recorded.
+    let means_director = response.director.is_some_and(|it| !it.in_pool);
+    let description = audit_description(request);
     response.warnings.extend(
-        fleet.submit_drain_or_override(context, audit_description(request), command).await?,
+        if request.undo && means_director && response.changed == Some(false) {
+            fleet.submit_noop_undo(context, description, command).await?
+        } else {
+            fleet.submit_drain_or_override(context, description, command).await?
+        },
     );
     tracing::info!(
         what = request.what,

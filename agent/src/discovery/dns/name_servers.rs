@@ -4,6 +4,8 @@
 //! varying position, without setting the TC flag (Consul, unless `enable_truncate` is set). Queries therefore use TCP
 //! first, which every server must support (RFC 7766 §5), and fall back to UDP with EDNS. While UDP is in use, each
 //! poll tries TCP again in the background, so that a firewall that drops TCP delays no poll.
+//!
+//! A connection lasts for one poll, because a server may have only a few for all its clients (RFC 7766 §6.2).
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,7 +25,7 @@ use tokio::task::JoinSet;
 use super::ResolveError;
 use super::answer_size::{FULL_TCP_LEN, FULL_UDP_LEN, records_len};
 
-/// Timeout for one query to one server.
+/// Timeout for one query over one protocol.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Advertised UDP payload size in bytes. Larger answers are retried over TCP.
@@ -57,16 +59,12 @@ impl ResolvConf {
     }
 }
 
-/// TCP and UDP resolvers for a set of name servers.
-pub(super) struct NameServers {
-    addresses: Vec<SocketAddr>,
-    tcp_resolver: TokioResolver,
-    udp_resolver: TokioResolver,
+/// One name server, and what earlier polls have shown about it.
+pub(super) struct NameServer {
+    pub(super) address: SocketAddr,
     tcp: Arc<TcpHistory>,
     /// At most one background query, which tests whether TCP works again.
     tcp_retry: JoinSet<()>,
-    /// Whether the current poll has had an answer that may be truncated.
-    may_be_partial: AtomicBool,
 }
 
 #[derive(Default)]
@@ -76,29 +74,22 @@ struct TcpHistory {
     is_failing: AtomicBool,
 }
 
-impl NameServers {
-    pub(super) fn new(addresses: Vec<SocketAddr>) -> Result<Self, ResolveError> {
-        Ok(Self {
-            tcp_resolver: build_resolver(&addresses, &[ConnectionConfig::tcp()])?,
-            udp_resolver: build_resolver(
-                &addresses,
-                &[ConnectionConfig::udp(), ConnectionConfig::tcp()],
-            )?,
-            addresses,
-            tcp: Arc::default(),
-            tcp_retry: JoinSet::new(),
-            may_be_partial: AtomicBool::new(false),
-        })
+/// The TCP and UDP resolvers of one poll. Dropping it closes the connection.
+pub(super) struct Session {
+    tcp_resolver: TokioResolver,
+    udp_resolver: TokioResolver,
+    tcp: Arc<TcpHistory>,
+    may_be_partial: AtomicBool,
+}
+
+impl NameServer {
+    pub(super) fn new(address: SocketAddr) -> Self {
+        Self { address, tcp: Arc::default(), tcp_retry: JoinSet::new() }
     }
 
-    /// Drops all connections. Remembers only whether TCP has ever worked.
-    pub(super) fn reconnect(self) -> Result<Self, ResolveError> {
-        let servers = Self::new(self.addresses)?;
-        servers
-            .tcp
-            .has_worked
-            .store(self.tcp.has_worked.load(Ordering::Relaxed), Ordering::Relaxed);
-        Ok(servers)
+    /// Makes the next poll try TCP first.
+    pub(super) fn forget_tcp_failure(&self) {
+        self.tcp.is_failing.store(false, Ordering::Relaxed);
     }
 
     /// Starts a series of lookups. If TCP is failing, retries it with this query, without waiting for the result.
@@ -106,35 +97,36 @@ impl NameServers {
         &mut self,
         name: &Name,
         record_type: RecordType,
-    ) -> Result<(), ResolveError> {
-        self.may_be_partial = AtomicBool::new(false);
+    ) -> Result<Session, ResolveError> {
+        let (tcp, udp) = (ConnectionConfig::tcp, ConnectionConfig::udp);
         while self.tcp_retry.try_join_next().is_some() {}
         if self.tcp.is_failing.load(Ordering::Relaxed) && self.tcp_retry.is_empty() {
-            // The old connection may be dead without having been closed.
-            self.tcp_resolver = build_resolver(&self.addresses, &[ConnectionConfig::tcp()])?;
-            let resolver = self.tcp_resolver.clone();
+            let resolver = build_resolver(self.address, vec![tcp()])?;
             let name = name.clone();
-            let tcp = Arc::clone(&self.tcp);
+            let history = Arc::clone(&self.tcp);
             self.tcp_retry.spawn(async move {
                 if no_records_as_none(resolver.lookup(name, record_type).await).is_ok() {
-                    tcp.has_worked.store(true, Ordering::Relaxed);
-                    tcp.is_failing.store(false, Ordering::Relaxed);
+                    history.has_worked.store(true, Ordering::Relaxed);
+                    history.is_failing.store(false, Ordering::Relaxed);
                 }
             });
         }
-        Ok(())
+        Ok(Session {
+            tcp_resolver: build_resolver(self.address, vec![tcp()])?,
+            udp_resolver: build_resolver(self.address, vec![udp(), tcp()])?,
+            tcp: Arc::clone(&self.tcp),
+            may_be_partial: AtomicBool::new(false),
+        })
     }
+}
 
-    /// Whether an answer since [`Self::start_poll`] may lack records.
+impl Session {
+    /// Whether one of the answers may lack records.
     pub(super) fn may_be_partial(&self) -> bool {
         self.may_be_partial.load(Ordering::Relaxed)
     }
 
-    pub(super) fn has_addresses(&self, addresses: &[SocketAddr]) -> bool {
-        self.addresses == addresses
-    }
-
-    /// Queries the name servers. Returns `None` if there are no such records.
+    /// Queries the name server. Returns `None` if there are no such records.
     pub(super) async fn lookup(
         &self,
         name: &Name,
@@ -171,26 +163,25 @@ fn no_records_as_none(outcome: Result<Lookup, NetError>) -> Result<Option<Lookup
     }
 }
 
+/// Builds a resolver for one server. With several, the library would believe the fastest, or let a silent one use up the
+/// time of all.
 fn build_resolver(
-    servers: &[SocketAddr],
-    connections: &[ConnectionConfig],
+    address: SocketAddr,
+    mut connections: Vec<ConnectionConfig>,
 ) -> Result<TokioResolver, ResolveError> {
-    let server_config = |address: &SocketAddr| {
-        let mut connections = connections.to_vec();
-        for connection in &mut connections {
-            connection.port = address.port();
-        }
-        NameServerConfig::new(address.ip(), true, connections)
-    };
-    let config =
-        ResolverConfig::from_parts(None, vec![], servers.iter().map(server_config).collect());
+    for connection in &mut connections {
+        connection.port = address.port();
+    }
+    let server = NameServerConfig::new(address.ip(), true, connections);
+    let config = ResolverConfig::from_parts(None, vec![], vec![server]);
     let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
     let options = builder.options_mut();
     // No cache: the source's interval alone determines how often the server is queried.
     options.cache_size = 0;
     options.use_hosts_file = ResolveHosts::Never;
     options.timeout = QUERY_TIMEOUT;
-    options.attempts = 1;
+    // This counts further attempts. UDP follows TCP, and retransmits within its timeout.
+    options.attempts = 0;
     options.edns0 = true;
     options.edns_payload_len = EDNS_PAYLOAD_LEN;
     builder.build().map_err(ResolveError::BuildResolver)

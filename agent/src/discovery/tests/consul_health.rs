@@ -33,8 +33,10 @@ impl ConsulPool {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let (response, current) = watch::channel((json!([instance(1, 3, &[])]), false));
-        let list = move || {
+        let list = move |uri: axum::http::Uri| {
             let (instances, is_filtered) = current.borrow().clone();
+            // The streaming backend answers blocking queries, and never reports the filter.
+            let is_filtered = is_filtered && !uri.to_string().contains("index=");
             let headers = [
                 ("x-consul-index", "7".to_owned()),
                 ("x-consul-results-filtered-by-acls", is_filtered.to_string()),

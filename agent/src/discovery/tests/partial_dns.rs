@@ -1,4 +1,4 @@
-//! Tests that a DNS answer which may be truncated removes no server.
+//! Tests that a DNS answer which may be truncated, or is a subset, removes no server.
 
 use super::*;
 
@@ -87,6 +87,21 @@ async fn answer_that_nearly_fills_its_message_removes_no_server() {
         assert_eq!(poll(&server, &mut source, full).await, usize::from(full + 1));
         assert_eq!(poll(&server, &mut source, complete).await, usize::from(complete));
     }
+}
+
+#[tokio::test]
+async fn subsets_over_tcp_remove_no_server_and_the_pool_says_why() {
+    let options =
+        ServerOptions { supports_tcp: true, rotating_subset: Some(8), ..ServerOptions::default() };
+    let server = MockNameServer::start_with(options).await;
+    server.set_records(records(20));
+    let mut source = Dns::new(&dns_source(server.address, DnsRecord::A, "a"));
+    let mut sizes = Vec::new();
+    for _ in 0..50 {
+        sizes.push(source.snapshot().await.unwrap().real_servers.len());
+    }
+    assert!(sizes.is_sorted() && sizes[2] == 20, "{sizes:?}");
+    assert!(source.snapshot().await.unwrap().ignored[0].contains("enable_truncate"));
 }
 
 #[tokio::test]

@@ -23,7 +23,7 @@ settings! {
     Key::new("weight", Kind::Number(&FOUND_WEIGHT), "Weight of the real servers; not used with `srv`")
         .defaults_to(literal!(1)) => weight.write_if(|it| it.record != DnsRecord::Srv);
     Key::new("servers", Kind::List(&Kind::Text("`ADDRESS` or `ADDRESS:PORT`")),
-        "DNS servers. Queried over TCP to avoid truncation, and over UDP if TCP fails").up_to(100)
+        "DNS servers, asked in this order: over TCP to avoid truncation, and over UDP if TCP fails").up_to(100)
         .default("from `/etc/resolv.conf`");
     keys::POLL_INTERVAL => interval;
 }

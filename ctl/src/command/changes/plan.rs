@@ -67,7 +67,11 @@ impl Plan {
         let apply = plan::format_apply_command(&file, response.revision);
         let table = || plan::render_plan(&response, &apply, Painter::for_stdout());
         let text = format_output(options.format(), &response, table)?;
-        let exit = if response.unchanged { Exit::Success } else { Exit::ChangesPending };
+        let exit = match (response.stale, response.unchanged) {
+            (true, _) => Exit::NoQuorum,
+            (false, true) => Exit::Success,
+            (false, false) => Exit::ChangesPending,
+        };
         warnings.extend(response.stale.then(|| {
             format!(
                 "this plan may be out of date: the leader has not confirmed that revision {} is the newest",
