@@ -21,6 +21,8 @@ use crate::vrrp::{Advert, PRIORITY_GOODBYE};
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// Time by which an advert and an answer may differ, in either order. It allows for one lost probe.
 const MATCH_WINDOW: Duration = Duration::from_secs(1);
+/// Time by which a new master's announcement may be read before the advert that it has sent first.
+const REORDERING_WINDOW: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Default)]
 pub(super) struct Unauthenticated {
@@ -30,6 +32,8 @@ pub(super) struct Unauthenticated {
     first_at: Mono,
     last_at: Option<Mono>,
     next_probe_at: Mono,
+    /// The latest claim that no advert had preceded, and when it arrived.
+    early_claim: Option<(AddressClaim, Mono)>,
     /// Until when such adverts count, because another host has answered.
     confirmed_until: Mono,
 }
@@ -50,7 +54,7 @@ impl Group {
         fails_authentication && !is_from_member && self.has_fleet_certainly_served()
     }
 
-    /// Probes for the sender of `advert`, and counts the advert if a recent probe was answered.
+    /// Probes for the sender of `advert`, and counts the advert if another host has just claimed an address.
     pub(super) fn receive_unauthenticated_advert(
         &mut self,
         advert: &Advert,
@@ -76,6 +80,13 @@ impl Group {
             self.count_foreign_advert(foreign, context);
         } else {
             self.unauthenticated.pending = Some((foreign, now));
+        }
+        // The holder would otherwise defend the address until the probe is answered, and leave the clients' caches
+        // pointing to itself.
+        if let Some((claim, at)) = self.unauthenticated.early_claim.take()
+            && now.since(at) < REORDERING_WINDOW
+        {
+            self.confirm_unauthenticated_advert(claim, context);
         }
         if now >= self.unauthenticated.next_probe_at {
             self.unauthenticated.next_probe_at = now.after(PROBE_INTERVAL);
@@ -110,10 +121,15 @@ impl Group {
         context: &mut Context<'_>,
     ) {
         let now = context.now;
-        let is_awaited =
-            self.unauthenticated.last_at.is_some_and(|at| now.since(at) < MATCH_WINDOW);
         // A real server without `arp_announce` sends requests from the VIP, but does not answer for it.
-        if !is_awaited || claim.is_request || !self.may_come_from_sender(claim, context) {
+        if claim.is_request {
+            return;
+        }
+        if self.unauthenticated.last_at.is_none_or(|at| now.since(at) >= MATCH_WINDOW) {
+            self.unauthenticated.early_claim = Some((claim, now));
+            return;
+        }
+        if !self.may_come_from_sender(claim, context) {
             return;
         }
         self.unauthenticated.confirmed_until = now.after(MATCH_WINDOW);

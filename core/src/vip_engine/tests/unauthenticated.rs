@@ -172,3 +172,30 @@ fn ordinary_request_from_the_vip_confirms_nothing() {
     holder.send(Input::Packet(ID, Packet::AddressClaim(request)));
     assert_eq!(holder.state(), GroupState::HoldingWithLease);
 }
+
+#[test]
+fn holder_does_not_defend_against_an_announcement_that_is_read_before_its_advert() {
+    for policy in [Policy::Strict, Policy::Vrrp] {
+        for wrong in [advert_with("other", 250), advert(250)] {
+            let mut holder = holder(policy, with_password("secret"));
+            let claim = AddressClaim { address: VIP, mac: [2, 0, 0, 0, 0, 9], is_request: false };
+            holder.step(Input::Packet(ID, Packet::AddressClaim(claim)));
+            holder.receive_advert(FOREIGN_ADDRESS, wrong);
+            assert_eq!(holder.state(), GroupState::Yielding);
+            assert!(!holder.take_effects().contains(&GroupEffect::Announce(VIP)));
+        }
+    }
+}
+
+#[test]
+fn claim_before_the_advert_confirms_nothing_if_it_is_old_or_a_known_strangers() {
+    for pauses_ms in [[0, 300], [3000, 0]] {
+        let mut holder = holder(Policy::Vrrp, with_password("secret"));
+        for pause_ms in pauses_ms {
+            holder.receive_claim(VIP);
+            holder.run(pause_ms);
+        }
+        holder.receive_advert(FOREIGN_ADDRESS, advert_with("other", 250));
+        assert_eq!(holder.state(), GroupState::HoldingWithLease, "{pauses_ms:?}");
+    }
+}
