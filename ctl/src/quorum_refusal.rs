@@ -70,6 +70,7 @@ fn node_down_hint(missing: &str, survivor: &str) -> String {
          If you cannot wait, make sure that {missing} is powered off, and run this on {survivor}:\n    \
          lvsctl node down {missing}\n  \
          When {missing} returns, it catches up and becomes the standby.\n  \
+         Do not do this if `node down` already ran on {missing}, because the pair would fork.\n  \
          If {missing} is gone for good, remove it permanently instead: lvsctl node remove {missing} --force"
     )
 }

@@ -646,9 +646,11 @@ impl<S: LogStore> Node<S> {
                 self.handle_ready(effects, send.as_deref_mut())?;
             }
         }
+        // No leader can tell the loser of a fork what it had committed, so that must be stored before the response.
+        let may_fork = self.partner_down.is_some_and(|it| it.is_stored);
         if self
             .unsaved_since_tick
-            .is_some_and(|since| self.ticks >= since + COMMIT_PERSIST_DELAY_TICKS)
+            .is_some_and(|since| may_fork || self.ticks >= since + COMMIT_PERSIST_DELAY_TICKS)
         {
             self.persist(Batch::default())?;
         }

@@ -159,7 +159,7 @@ fn harm_of_declaring_down(status: &v1::StatusResponse, name: &str) -> (String, V
     }
     let details = vec![
         format!("that is safe only if {name} is powered off, or its agent is stopped"),
-        format!("if somebody does the same on {name}, the changes of one of them are lost"),
+        format!("if `node down` already ran on {name}, or runs there later, the pair forks"),
     ];
     (format!("{} would accept changes without {name}", status.answered_by), details)
 }

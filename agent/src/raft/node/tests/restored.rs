@@ -86,3 +86,17 @@ fn a_joining_node_is_catching_up_until_it_has_the_leaders_commit_index() {
     fleet.advance_ticks(PEER_ACTIVE_TICKS);
     assert!(!node_mut(&mut fleet, 2).is_catching_up(), "it does not wait for a dead leader");
 }
+
+#[test]
+fn change_acknowledged_under_a_declaration_is_restored_without_an_election() {
+    let mut fleet = Fleet::with_voters(2);
+    fleet.partitioned.insert(1);
+    let effects = node_mut(&mut fleet, 2).declare_down(NodeId(1)).unwrap().unwrap();
+    fleet.execute_effects(2, effects);
+    fleet.elect(2);
+    fleet.propose(2, 7, "a");
+    assert_eq!(applied_requests(&fleet.take_effects(2)), [7]);
+    fleet.crash(2);
+    fleet.start(2);
+    assert_eq!(fleet.applied_entries(2), ["a"]);
+}
