@@ -407,10 +407,18 @@ pools:
     /// Runs `lvs-agent join` on a machine with a new join token. Panics if the join is refused.
     pub fn run_join_command(&mut self, name: &str) {
         let role = if DIRECTORS.contains(&name) { "director" } else { "realserver" };
+        self.run_join_command_as(name, role);
+    }
+
+    /// Like [`Self::run_join_command`], with any role. Returns the command's standard error.
+    pub fn run_join_command_as(&mut self, name: &str, role: &'static str) -> String {
         let token = self.create_join_token(role);
         let leader = self.agent_address(LVS_1.0).to_string();
         let leader = if self.has_ipv6_agents { "[fd00::101]:7400" } else { &leader };
-        self.create_agent(name, role).run_subcommand_ok(&["join", leader, "--token", &token]);
+        let output = self.create_agent(name, role).run_subcommand(&["join", leader, "--token", &token]);
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "{name} cannot join: {printed}");
+        printed
     }
 
     /// Creates a join token for `roles`. Panics without a quorum.

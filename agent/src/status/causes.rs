@@ -18,6 +18,7 @@ use lvsmesh_proto::v1;
 
 use super::expired_certificates::has_expired_certificate;
 use super::problems::{Problem, Topic};
+use super::sole_voter::waiting_directors_warning;
 use super::summary::{join_names, vips_of};
 use crate::fleet::reports::node_status::{NodeError, NodeResponses, holds_set, set_ineligibility};
 use crate::raft::RaftStatus;
@@ -464,6 +465,10 @@ impl Evidence<'_> {
                     let step =
                         format!("start the agent on {name}; if it was reimaged, run {remove}");
                     restart_step = restart_step.or(known.and(is_half_of_pair.then_some(step)));
+                    if waiting_directors_warning(*self, member).is_some() {
+                        restart_step =
+                            Some(format!("start {name}; if it is gone for good, run {remove}"));
+                    }
                     errors.push(problem.line.clone());
                     continue;
                 }

@@ -16,7 +16,7 @@ use lvsmesh_proto::v1;
 use super::causes::Evidence;
 use super::problems::{Problem, Topic};
 use super::services::add_service_problems;
-use super::sole_voter::demotion_warning;
+use super::sole_voter::{demotion_warning, waiting_directors_warning};
 use super::{
     addressing, directors, exclusive_items, found_services, routed_vips, trials, vip_groups,
 };
@@ -104,7 +104,7 @@ fn add_unreachable_nodes(
     evidence: Evidence<'_>,
     impact: &FailureImpact<'_>,
 ) {
-    let Evidence { state, raft, responses, status, .. } = evidence;
+    let Evidence { state, responses, status, .. } = evidence;
     for member in state.members() {
         let (name, address) = (&member.name, member.grpc);
         let mut add = |topic, line| {
@@ -133,7 +133,8 @@ fn add_unreachable_nodes(
             add(Topic::SignOfLife(name.clone()), line);
         }
         let lines = [
-            demotion_warning(state, raft, member),
+            waiting_directors_warning(evidence, member),
+            demotion_warning(evidence, member),
             unconfirmed_strict_line(state, member),
             vote_swap_line(evidence, member),
         ];

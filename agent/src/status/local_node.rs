@@ -288,6 +288,7 @@ impl LocalNode {
         response.raft_leader = raft.leader.map_or(0, |id| id.0);
         response.commit = raft.commit;
         response.applied = raft.applied;
+        response.declared_partner = raft.declared_down.map_or(0, |id| id.0);
         response.lagging = snapshot.is_log_lagging;
         response.notes.extend(self.membership.unconfirmed_note());
     }

@@ -6,8 +6,12 @@ use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1::NodeStatus;
 
-use crate::fleet::local::node_faults::{lead_alone_command, restored_disk_message};
-use crate::fleet::reports::node_status::NodeResponses;
+use super::causes::Evidence;
+use super::summary::join_names;
+use crate::fleet::local::node_faults::{
+    cannot_take_over_message, lead_alone_command, restored_disk_message,
+};
+use crate::fleet::reports::node_status::{NodeResponses, successful_responses};
 use crate::raft::RaftStatus;
 
 /// Returns the name of the only voter besides `director`, if both are directors.
@@ -51,12 +55,25 @@ pub(super) fn stop_warning(state: &State, raft: &RaftStatus, member: &Member) ->
     })
 }
 
+/// Whether the survivor of a pair has declared `member` down. The log does not show that to the other nodes.
+fn is_declared_down(evidence: Evidence<'_>, member: &Member) -> bool {
+    evidence.raft.declared_down == Some(member.id)
+        || successful_responses(evidence.responses).any(|(_, it)| it.declared_partner == member.id.0)
+}
+
+/// Returns the warning for the directors that get no vote because `member` is declared down, if there are any.
+pub(super) fn waiting_directors_warning(evidence: Evidence<'_>, member: &Member) -> Option<String> {
+    let Evidence { state, raft, status, .. } = evidence;
+    let is_waiting =
+        |it: &&Member| it.is_director() && it.id != member.id && !raft.voters.contains(&it.id);
+    let names: Vec<String> = state.members().filter(is_waiting).map(|it| it.name.clone()).collect();
+    (status.quorum && !names.is_empty() && is_declared_down(evidence, member))
+        .then(|| cannot_take_over_message(&join_names(&names), &member.name))
+}
+
 /// Returns the warning for an unreachable member that is the only voter, or that has no vote.
-pub(super) fn demotion_warning(
-    state: &State,
-    raft: &RaftStatus,
-    member: &Member,
-) -> Option<String> {
+pub(super) fn demotion_warning(evidence: Evidence<'_>, member: &Member) -> Option<String> {
+    let Evidence { state, raft, .. } = evidence;
     let name = &member.name;
     if raft.voters.iter().eq([&member.id]) && raft.learners.iter().eq([&raft.id]) {
         let own_name = &state.member(raft.id)?.name;
@@ -67,10 +84,11 @@ pub(super) fn demotion_warning(
     }
     let survivor = remaining_voter(state, raft, member)
         .filter(|_| raft.learners.contains(&member.id) && raft.awaited.is_empty())?;
-    if raft.declared_down == Some(member.id) {
+    if is_declared_down(evidence, member) {
         return Some(format!(
             "director {name} was declared down, and regains its Raft vote when it returns; until then, no other node \
-             gets a vote, and {survivor} needs `lvsctl node down {name}` again after a reboot"
+             gets a vote, and after a reboot {survivor} needs `{}`",
+            lead_alone_command(state, name)
         ));
     }
     if raft.leading && raft.matched.get(&member.id).is_none_or(|index| *index == 0) {

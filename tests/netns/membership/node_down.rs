@@ -67,6 +67,40 @@ fn survivor_accepts_changes_and_its_partner_returns_as_the_standby() {
     assert!(has_change(&cluster, B, 6));
 }
 
+/// Declares `lvs-2` down, and joins `rs-2` as a director. Returns what the join has printed.
+fn join_director_after_node_down(cluster: &mut Cluster) -> String {
+    cluster.power_off(B);
+    cluster.wait_for_output(A, "node down lvs-2 --yes", 0, "accepts changes alone");
+    let printed = cluster.run_join_command_as(RS_2.0, "director");
+    cluster.start(RS_2.0);
+    printed
+}
+
+#[test]
+fn director_that_joins_after_the_command_is_named_with_the_remedy() {
+    let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
+    let warning = "rs-2 cannot take over until lvs-2 returns, or until you run `lvsctl node remove lvs-2`";
+    let printed = join_director_after_node_down(&mut cluster);
+    assert!(printed.contains(warning), "{printed}");
+    for node in [A, RS_2.0] {
+        cluster.wait_for_output(node, "status", 3, warning);
+        cluster.wait_for_output(node, "status", 3, "gone for good, run lvsctl node remove lvs-2");
+    }
+    cluster.wait_for_output(A, "node remove lvs-2 --yes", 0, "");
+    cluster.wait_for_output(A, "node can-stop lvs-1", 0, "can be stopped");
+}
+
+#[test]
+fn rebooted_survivor_with_a_new_director_recovers_by_the_command_that_status_names() {
+    let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
+    join_director_after_node_down(&mut cluster);
+    let remedy = "after a reboot lvs-1 needs `lvsctl node remove lvs-2 --force`";
+    cluster.wait_for_output(A, "status -o json", 3, remedy);
+    reboot(&mut cluster, A);
+    cluster.wait_for_output(A, "node remove lvs-2 --force --yes", 0, "");
+    cluster.wait_for_output(A, "node can-stop lvs-1", 0, "can be stopped");
+}
+
 #[test]
 fn lease_datagrams_or_adverts_of_the_partner_refuse_the_command() {
     let mut cluster = Cluster::start_fleet("auto", Topology::Pair);

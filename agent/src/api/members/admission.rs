@@ -13,6 +13,7 @@ use lvsmesh_proto::internal::v1::{self as wire, JoinResponse};
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::local::node_faults::cannot_take_over_message;
 use crate::fleet::membership::join_tracker::JoinTracker;
 use crate::fleet::membership::removal_detection::query_incarnation;
 use crate::fleet::reports::node_status::successful_responses;
@@ -69,20 +70,27 @@ pub(crate) async fn refusal_for_lack_of_tracking(
         .then(|| JoinResponse { tracking_directors, ..JoinResponse::default() })
 }
 
+/// Returns the warning for a new director that gets no vote, because the leader has declared its partner down.
+fn missing_vote_warning(fleet: &FleetHandle, id: NodeId) -> Option<String> {
+    let (state, partner) = (fleet.applied_state(), fleet.raft.status.borrow().declared_down?);
+    let director = state.member(id).filter(|it| it.is_director())?;
+    Some(cannot_take_over_message(&director.name, &state.member(partner)?.name))
+}
+
 impl Admission<'_> {
-    /// Commits `command`, which admits the candidate, and returns the new node's ID. The replacement of a member is
-    /// checked first, recorded in the audit log, and returned as a warning.
+    /// Commits `command`, which admits the candidate, and returns the new node's ID and the warnings for it. The
+    /// replacement of a member is checked first, and recorded in the audit log.
     pub(crate) async fn commit(
         &self,
         fleet: &FleetHandle,
         joins: &JoinTracker,
         command: Command,
-    ) -> Result<(NodeId, Option<String>), CallError> {
+    ) -> Result<(NodeId, Vec<String>), CallError> {
         let Candidate { name, grpc, .. } = self.candidate;
         let _name_lock = joins.lock_name(name).await;
         self.check_address(fleet).await?;
         let replaced = fleet.applied_state().member_by_name(name).cloned();
-        let warning = replaced.as_ref().map(|Member { id, grpc, .. }| {
+        let replacement = replaced.as_ref().map(|Member { id, grpc, .. }| {
             format!("this machine has replaced node {name} (ID {id}, {grpc})")
         });
         let outcome = match replaced {
@@ -101,7 +109,8 @@ impl Admission<'_> {
         // The next join under this name must see the new member.
         let mut state = fleet.raft.state.clone();
         let is_applied = state.wait_for(|applied| applied.state.next_id() > id).await.is_ok();
-        if is_applied { Ok((id, warning)) } else { Err(CallError::Stopping) }
+        let warnings = replacement.into_iter().chain(missing_vote_warning(fleet, id)).collect();
+        if is_applied { Ok((id, warnings)) } else { Err(CallError::Stopping) }
     }
 
     /// Rejects the address of another running member, which a clone has in its `agent.toml`.

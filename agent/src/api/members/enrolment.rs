@@ -124,11 +124,11 @@ async fn admit_on_leader(
     });
     let mode = join_mode(message.automatic, message.replace);
     let admission = Admission { candidate: &candidate, mode, token: Some(token), from };
-    let (id, warning) = admission.commit(&pki.fleet, joins, command).await?;
+    let (id, warnings) = admission.commit(&pki.fleet, joins, command).await?;
     tracing::info!(%name, %id, token = message.token, from = message.from, "node admitted");
     let bundle = sign_node_certificate(pki, &issuer, &request, name, Some(id))?;
     let mut joined = pki.build_join_response(id).await?;
-    joined.warnings.extend(warning);
+    joined.warnings.extend(warnings);
     Ok(EnrolResponse { joined: Some(joined), papers: Some(bundle) })
 }
 

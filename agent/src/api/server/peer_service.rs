@@ -166,11 +166,11 @@ impl PeerService {
         }
         let mode = join_mode(message.automatic, message.replace);
         let admission = Admission { candidate, mode, token: None, from };
-        let (id, warning) =
+        let (id, warnings) =
             admission.commit(fleet, joins, Command::Admit(candidate.clone())).await?;
         tracing::info!(%name, %id, "node admitted");
         let mut joined = self.handles.pki.build_join_response(id).await?;
-        joined.warnings.extend(warning);
+        joined.warnings.extend(warnings);
         Ok(joined)
     }
 }

@@ -58,6 +58,13 @@ pub(crate) fn lead_alone_command(state: &State, partner: &str) -> String {
     }
 }
 
+/// Returns the warning that the other `directors` get no vote while `partner` is declared down.
+pub(crate) fn cannot_take_over_message(directors: &str, partner: &str) -> String {
+    format!(
+        "{directors} cannot take over until {partner} returns, or until you run `lvsctl node remove {partner}`"
+    )
+}
+
 impl NodeFaults {
     pub(crate) fn messages(&self) -> Vec<String> {
         let diverged = self
