@@ -24,4 +24,5 @@ mod stop_evidence;
 mod survival;
 mod timing;
 mod track;
+mod unnumbered_link;
 mod without_quorum;

@@ -1,7 +1,7 @@
 //! Checks whether this director reaches the client networks. A link can have carrier and still be in the wrong VLAN.
 //!
-//! Probes each VIP group's `arbiters`, or else its interface's default gateways, or else other members, with ARP and
-//! neighbour discovery, and publishes whether any of them responds. [`Uplink`] decides that, and
+//! Probes each VIP group's `arbiters`, or else its interface's gateways, or else other members, with ARP and neighbour
+//! discovery, and publishes whether any of them responds. [`Uplink`] decides that, and
 //! [`lvsmesh_core::failover::director_ranking`] compares the results between directors.
 //!
 //! [`Uplink`]: lvsmesh_core::failover::Uplink
@@ -32,10 +32,10 @@ use crate::fleet::local::watch_channel::send_if_changed;
 use crate::fleet::sets::held_sets::groups_allowed_on;
 use crate::lease::{LeaseCommand, LeaseHandle};
 use crate::raft::RaftHandle;
-use gateways::NextHops;
+use gateways::{NextHops, route_gateways};
 use probe::Probe;
 use reception::ReceiveMonitor;
-use segment::{Members, Segment};
+use segment::{Candidates, Members, Segment};
 
 /// Interval at which the probe targets are recomputed from routes and addresses.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -80,11 +80,9 @@ pub(crate) async fn probe_uplinks(
             let claimed = lease.outlook.borrow().claimed_groups().cloned().collect();
             uplinks.resolve_targets(&groups, &declared, &claimed, &members);
             own_senders::publish(&groups, &lease, &observer.evidence);
-            let without_probe = groups.iter().filter(|vip| !uplinks.probes_gateway(&vip.name));
-            senders
-                .groups_without_probe
-                .send_replace(without_probe.map(|vip| vip.name.clone()).collect());
         }
+        let answered_elsewhere =
+            uplinks.record_other_directors(|group| observer.other_director_reaches_gateway(group));
         let inquiry = uplinks.step(is_round, lease.counters.promise.get(), (own_id, &others));
         send_if_changed(
             &observer.evidence.groups_with_clients,
@@ -93,12 +91,15 @@ pub(crate) async fn probe_uplinks(
         uplinks.report_repairs(&lease);
         let mut connected = uplinks.results(true);
         // A default route that no director has any more was removed on purpose.
-        let lost = uplinks
-            .groups_without_gateway
-            .iter()
-            .filter(|group| observer.other_director_reaches_gateway(group));
+        let lost = uplinks.groups_without_gateway.intersection(&answered_elsewhere);
         connected.extend(lost.map(|group| (group.clone(), false)));
+        connected.retain(|group, _| {
+            answered_elsewhere.contains(group) || !uplinks.probe(group).is_some_and(Probe::may_be_ignored)
+        });
         if is_round {
+            let without_probe = groups.iter().filter(|vip| !uplinks.probes_gateway(&vip.name));
+            let without_probe = without_probe.map(|vip| vip.name.clone()).collect();
+            send_if_changed(&senders.groups_without_probe, without_probe);
             let needed: &[Vip] = if state.no_quorum() == NoQuorum::Strict { &[] } else { &groups };
             senders.receiving_groups.send_replace(reception.poll_counters(needed));
             let deaf =
@@ -149,9 +150,10 @@ impl Uplinks {
             let Ok(link) = look_up(interface) else { continue };
             let next_hops = NextHops::read(interface, declared);
             routes_through_holder |= next_hops.groups.iter().any(|group| !claimed.contains(group));
-            let references = if arbiters.is_empty() { &next_hops.gateways } else { arbiters };
+            let route_gateways = &route_gateways(interface, groups, declared);
+            let candidates = Candidates { arbiters, gateways: &next_hops.gateways, route_gateways };
             segments.extend(
-                Segment::new(&link, &vips, references, members).map(|it| (key.clone(), it)),
+                Segment::new(&link, &vips, candidates, members).map(|it| (key.clone(), it)),
             );
         }
         self.own_addresses = segments.values().filter_map(|it| it.neighbours.own).collect();
@@ -192,11 +194,23 @@ impl Uplinks {
         }
     }
 
+    fn probe(&self, group: &str) -> Option<&Probe> {
+        self.probes.get(self.keys_by_group.get(group)?)
+    }
+
     fn probes_gateway(&self, group: &str) -> bool {
-        self.keys_by_group
-            .get(group)
-            .and_then(|key| self.probes.get(key))
-            .is_some_and(Probe::has_gateway)
+        self.probe(group).is_some_and(|probe| probe.has_gateway() && !probe.may_be_ignored())
+    }
+
+    /// Tells the probes whose references answer another director. Returns the VIP groups for which that is so.
+    fn record_other_directors(&mut self, is_answered: impl Fn(&str) -> bool) -> BTreeSet<String> {
+        let answered = self.keys_by_group.iter().filter(|(group, _)| is_answered(group));
+        let (groups, keys): (BTreeSet<String>, BTreeSet<&ProbeKey>) =
+            answered.map(|(group, key)| (group.clone(), key)).unzip();
+        for (key, probe) in &mut self.probes {
+            probe.uplink.record_other_directors(keys.contains(key));
+        }
+        groups
     }
 
     fn deadline(&self) -> Option<Mono> {

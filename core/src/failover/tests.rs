@@ -1,5 +1,6 @@
 //! `tests/sim/world/pairs.rs` tests these parts together, with Raft and the lease.
 
+mod anonymous_probes;
 mod busy_uplink;
 mod confirmations;
 mod silent_members;

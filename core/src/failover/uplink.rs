@@ -11,6 +11,9 @@
 //!
 //! The silence of members may also mean that they have lost the clients' part of the segment. So it is never confirmed,
 //! and the director uses the unanswered rounds to watch for its clients' traffic.
+//!
+//! A probe without a sender address makes a reference that is starting take its own address for a duplicate
+//! (RFC 5227 §2.1.1). So such probes become rare while the references answer no director.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -49,6 +52,8 @@ const ONE_WAY_ROUNDS: u8 = 2;
 /// Time for which a client's packet counts if it arrived before the members were declared silent. It may have been the
 /// last one of a dying port.
 const EARLY_PACKET_LIFETIME: Duration = Duration::from_millis(2800);
+/// The longest pause between probes without a sender address, in rounds.
+const MAX_PAUSED_ROUNDS: u32 = 128;
 
 /// The hosts that a director probes on one interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -113,6 +118,11 @@ pub struct Uplink {
     pub promise: Duration,
     /// Whether the references are the group's `arbiters`. They fence a holder, so load does not excuse their silence.
     pub has_arbiters: bool,
+    /// Whether the probes to a reference have no sender address.
+    pub is_anonymous: bool,
+    is_answered_elsewhere: bool,
+    /// Number of rounds since the references were found to answer no director's anonymous probes.
+    ignored_rounds: u32,
     connected: Option<bool>,
     unanswered_rounds: u8,
     /// The interface's packet counter at the start of this round, if the gateway left the last one unanswered.
@@ -205,6 +215,10 @@ impl Uplink {
     #[must_use]
     pub fn targets(&self) -> BTreeSet<IpAddr> {
         let Neighbours { references, has_gateway, directors, .. } = &self.neighbours;
+        let rounds = self.ignored_rounds;
+        if !rounds.is_power_of_two() && !rounds.is_multiple_of(MAX_PAUSED_ROUNDS) {
+            return directors.clone();
+        }
         if self.is_repeating {
             return references.clone();
         }
@@ -232,8 +246,22 @@ impl Uplink {
             (self.silence, self.traffic_watch) = (None, None);
             if self.neighbours.references.contains(&sender) {
                 (self.unanswered_rounds, self.connected) = (0, Some(true));
-                self.repeats_probe_at = None;
+                (self.repeats_probe_at, self.ignored_rounds) = (None, 0);
             }
+        }
+    }
+
+    /// Records that a reference has sent something other than a reply, and therefore has its address.
+    pub fn record_running_reference(&mut self) {
+        self.ignored_rounds = self.ignored_rounds.min(1);
+    }
+
+    /// Records whether the references answer another director. Call it before each step.
+    pub fn record_other_directors(&mut self, is_answered_elsewhere: bool) {
+        self.is_answered_elsewhere = is_answered_elsewhere;
+        if is_answered_elsewhere && self.ignored_rounds > 0 {
+            // The references may have returned since this director's last probe.
+            (self.connected, self.unanswered_rounds, self.ignored_rounds) = (None, 0, 0);
         }
     }
 
@@ -303,6 +331,9 @@ impl Uplink {
                 && self.connected != Some(false);
             self.connected = if is_undecided { None } else { Some(false) };
         }
+        let is_ignored =
+            self.is_anonymous && self.connected == Some(false) && !self.is_answered_elsewhere;
+        self.ignored_rounds = if is_ignored { self.ignored_rounds.wrapping_add(1) } else { 0 };
         self.repeats_probe_at = is_busy.then(|| now.after(PROBE_INTERVAL / 2));
         if let Some(watch) = &mut self.traffic_watch {
             watch.one_way_rounds = match watch.heard_director_at {

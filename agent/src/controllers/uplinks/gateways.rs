@@ -1,11 +1,38 @@
-//! Tells an interface's default gateways from the fleet's own VIPs.
+//! Finds an interface's gateways, and tells them from the fleet's own VIPs.
 //!
 //! The standby of a router pair often reaches the internet through the holder. A VIP answers every director but its
 //! holder, so probing it would move the VIPs without end.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use lvsmesh_core::model::Vip;
+use ipnet::IpNet;
+use lvsmesh_core::model::{Vip, VipRoute};
+
+/// Maximum number of gateways that are taken from the document's routes. One reply is enough.
+const MAX_ROUTE_GATEWAYS: usize = 3;
+
+/// Returns the gateways on `interface` that the routes of `groups` name, those of the widest routes first. A standby's
+/// kernel does not know them. `declared` has all of the fleet's VIP groups.
+pub(super) fn route_gateways(interface: &str, groups: &[Vip], declared: &[Vip]) -> Vec<IpAddr> {
+    let on_link = groups.iter().filter(|vip| vip.interface == interface);
+    let networks: Vec<IpNet> = on_link
+        .flat_map(|vip| &vip.prefixes)
+        .filter_map(|(address, length)| IpNet::new(*address, *length).ok())
+        .collect();
+    let uses_link = |route: &&VipRoute| match &route.interface {
+        Some(name) => name == interface,
+        None => route.via.is_some_and(|via| networks.iter().any(|it| it.contains(&via))),
+    };
+    let mut routes: Vec<&VipRoute> =
+        groups.iter().flat_map(|vip| &vip.routes).filter(uses_link).collect();
+    routes.sort_by_key(|route| route.to.prefix_len());
+    let mut seen = BTreeSet::new();
+    let addresses = routes.iter().filter_map(|route| route.via).filter(|via| seen.insert(*via));
+    let mut gateways = NextHops::classify(addresses.collect(), interface, declared).gateways;
+    gateways.truncate(MAX_ROUTE_GATEWAYS);
+    gateways
+}
 
 /// The addresses of default routes on one interface.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -54,5 +81,27 @@ mod tests {
         assert_eq!(on("eth0").gateways, [router]);
         assert_eq!(on("eth1").gateways, [link_local, router]);
         assert_eq!(on("eth1").groups, ["lan"]);
+    }
+
+    #[test]
+    fn route_gateways_are_those_on_the_link_that_are_no_vips() {
+        let address = |last: u8| IpAddr::from([203, 0, 113, last]);
+        let route = |to: &str, via: IpAddr, interface: Option<&str>| VipRoute {
+            via: Some(via),
+            interface: interface.map(str::to_owned),
+            ..VipRoute::new(to.parse().unwrap())
+        };
+        let routes = vec![
+            route("10.1.0.0/16", address(2), None),
+            route("10.2.0.0/16", address(5), None),
+            route("10.3.0.0/16", address(99), None),
+            route("10.4.0.0/16", address(3), Some("eth2")),
+            route("10.5.0.0/16", address(65), Some("eth1")),
+            route("0.0.0.0/0", address(65), Some("eth1")),
+        ];
+        let prefixes = [(address(5), 29)].into();
+        let groups = [Vip { routes, prefixes, ..Vip::new("wan", "eth1", 51, vec![address(5)]) }];
+        assert_eq!(route_gateways("eth1", &groups, &groups), [address(65), address(2)]);
+        assert!(route_gateways("eth0", &groups, &groups).is_empty());
     }
 }

@@ -61,6 +61,7 @@ impl Probe {
             Some(_) | None => Default::default(),
         };
         uplink.neighbours = segment.neighbours.clone();
+        uplink.is_anonymous = segment.sources.values().any(IpAddr::is_unspecified);
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
         for neighbour in segment.sources.keys() {
             match *neighbour {
@@ -87,6 +88,11 @@ impl Probe {
 
     pub(super) const fn has_gateway(&self) -> bool {
         self.segment.neighbours.has_gateway
+    }
+
+    /// Whether the references are silent, and may simply ignore this director.
+    pub(super) fn may_be_ignored(&self) -> bool {
+        self.segment.has_route_gateway && self.uplink.is_connected() == Some(false)
     }
 
     /// Reads the replies to the last probes, and sends the next probes if they are due.
@@ -152,6 +158,9 @@ impl Probe {
             } else {
                 // A link that has never been able to send must recognise the other directors' frames too.
                 self.macs.entry(packet.sender.into()).or_insert(packet.sender_mac);
+                if self.segment.neighbours.references.contains(&packet.sender.into()) {
+                    self.uplink.record_running_reference();
+                }
             }
         }
         for _ in 0..MAX_FRAMES_PER_STEP {

@@ -1,10 +1,11 @@
 //! Selects the hosts to probe on an interface, and the source address for each.
 //!
-//! Probes are sent from the interface's own address. A probe from the unspecified address would look like an address
-//! conflict to a host that is starting (RFC 5227 §2.1.1, RFC 4862 §5.4.3).
+//! Probes are sent from the interface's own address, because one from the unspecified address looks like an address
+//! conflict to a host that is starting (RFC 5227 §2.1.1, RFC 4862 §5.4.3). Only hosts that the document names are probed
+//! from 0.0.0.0, if the interface has no IPv4 address. IPv6 always has a link-local address for that.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
 use lvsmesh_core::failover::{Inquiries, Neighbours};
@@ -44,12 +45,25 @@ impl Members {
     }
 }
 
+/// The hosts that may show that an interface reaches its network.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Candidates<'a> {
+    pub(super) arbiters: &'a [IpAddr],
+    /// The default gateways in the kernel.
+    pub(super) gateways: &'a [IpAddr],
+    /// The gateways of the document's routes.
+    pub(super) route_gateways: &'a [IpAddr],
+}
+
 /// An interface and the hosts to probe on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Segment {
     pub(super) ifindex: u32,
     pub(super) mac: Mac,
     pub(super) neighbours: Neighbours,
+    /// Whether the references include gateways of the document's routes. Those may ignore a director that has no
+    /// address on the link, so their silence counts only while they answer another director.
+    pub(super) has_route_gateway: bool,
     /// The source address of the probes to each neighbour.
     pub(super) sources: BTreeMap<IpAddr, IpAddr>,
     /// The interface's addresses that a packet filter can tell from the VIPs.
@@ -57,11 +71,11 @@ pub(super) struct Segment {
 }
 
 impl Segment {
-    /// Returns `None` if the interface has no MAC address. Without `gateways`, other members are the references.
+    /// Returns `None` if the interface has no MAC address. Without candidates, other members are the references.
     pub(super) fn new(
         link: &Interface,
         vips: &BTreeSet<IpAddr>,
-        gateways: &[IpAddr],
+        candidates: Candidates<'_>,
         members: &Members,
     ) -> Option<Self> {
         let own: Vec<&IpNet> =
@@ -95,10 +109,21 @@ impl Segment {
             .filter_map(|it| it.iter().find(is_neighbour))
             .copied()
             .collect();
+        let lacks_ipv4 = !own.iter().any(|own| own.addr().is_ipv4());
+        let any_source = |target: IpAddr| {
+            source(target).or((lacks_ipv4 && target.is_ipv4()).then_some(Ipv4Addr::UNSPECIFIED.into()))
+        };
+        let Candidates { arbiters, gateways, route_gateways } = candidates;
+        let uses_routes = arbiters.is_empty() && networks().next().is_none();
+        let named = if uses_routes { route_gateways } else { arbiters };
         let mut references: BTreeSet<IpAddr> =
-            gateways.iter().copied().filter(|it| source(*it).is_some()).collect();
+            named.iter().copied().filter(|it| any_source(*it).is_some()).collect();
+        let has_route_gateway = uses_routes && !references.is_empty();
+        if arbiters.is_empty() {
+            references.extend(gateways.iter().filter(|it| source(**it).is_some()));
+        }
         let has_gateway = !references.is_empty();
-        if gateways.is_empty() {
+        if arbiters.is_empty() && gateways.is_empty() && !has_gateway {
             let witnesses = members.others.iter().filter_map(|it| it.iter().find(is_neighbour));
             references.extend(witnesses.take(MAX_WITNESSES).chain(&directors));
             if references.len() < MIN_MEMBERS {
@@ -106,13 +131,13 @@ impl Segment {
             }
         }
         let sources =
-            references.union(&directors).filter_map(|it| Some((*it, source(*it)?))).collect();
+            references.union(&directors).filter_map(|it| Some((*it, any_source(*it)?))).collect();
         let vip_endings: BTreeSet<u32> = vips.iter().map(FrameWatch::compared_bits).collect();
         let is_distinct = |it: &IpAddr| !vip_endings.contains(&FrameWatch::compared_bits(it));
         let own_addresses = own.iter().map(|it| it.addr()).filter(is_distinct).collect();
         let own = networks().map(|own| own.addr()).min_by_key(IpAddr::is_ipv6);
         let neighbours = Neighbours { own, references, has_gateway, directors };
-        Some(Self { ifindex: link.index, mac: link.mac?, neighbours, sources, own_addresses })
+        Some(Self { ifindex: link.index, mac: link.mac?, neighbours, has_route_gateway, sources, own_addresses })
     }
 }
 
@@ -131,8 +156,9 @@ mod tests {
             others: others.iter().map(|it| addresses(it)).collect(),
         };
         let link = Interface { index: 2, mac: Some([2; 6]), addresses: own };
-        Segment::new(&link, &addresses("192.0.2.100"), &addresses::<Vec<_>>(gateways), &members)
-            .unwrap()
+        let gateways: Vec<IpAddr> = addresses(gateways);
+        let candidates = Candidates { gateways: &gateways, ..Candidates::default() };
+        Segment::new(&link, &addresses("192.0.2.100"), candidates, &members).unwrap()
     }
 
     #[test]
@@ -175,5 +201,33 @@ mod tests {
             (found.neighbours.own, found.neighbours.directors),
             ("2001:db8::1".parse().ok(), addresses("2001:db8::2"))
         );
+    }
+
+    #[test]
+    fn only_hosts_that_the_document_names_are_probed_without_an_own_address() {
+        const BARE: &str = "192.0.2.100/24 fe80::1/64";
+        const NUMBERED: &str = "192.0.2.1/24";
+        #[rustfmt::skip]
+        let cases = [
+            // own      arbiters     gateways     routes       probes                      from routes
+            (BARE,     ["192.0.2.7", "192.0.2.8", "192.0.2.9"], "192.0.2.7 from 0.0.0.0",   false),
+            (BARE,     ["",          "192.0.2.8", "192.0.2.9"], "192.0.2.9 from 0.0.0.0",   true),
+            (BARE,     ["",          "",          "fe80::9"],   "fe80::9 from fe80::1",     true),
+            (BARE,     ["",          "192.0.2.8", ""],          "",                         false),
+            ("",       ["fe80::7",   "",          ""],          "",                         false),
+            (NUMBERED, ["",          "192.0.2.8", "192.0.2.9"], "192.0.2.8 from 192.0.2.1", false),
+            (NUMBERED, ["192.0.2.1", "",          ""],          "",                         false),
+        ];
+        for (own, hosts, expected, has_route_gateway) in cases {
+            let own = own.split_whitespace().map(|it| it.parse().unwrap()).collect();
+            let link = Interface { index: 2, mac: Some([2; 6]), addresses: own };
+            let [arbiters, gateways, route_gateways] = &hosts.map(addresses::<Vec<_>>);
+            let candidates = Candidates { arbiters, gateways, route_gateways };
+            let vips = addresses("192.0.2.100");
+            let found = Segment::new(&link, &vips, candidates, &Members::default()).unwrap();
+            let probes = found.sources.iter().map(|(to, from)| format!("{to} from {from}"));
+            assert_eq!(Vec::from_iter(probes).join(", "), expected, "{hosts:?}");
+            assert_eq!(found.has_route_gateway, has_route_gateway, "{hosts:?}");
+        }
     }
 }
