@@ -58,6 +58,7 @@ pub mod crash_guard;
 mod data_path;
 pub(crate) mod discovery;
 pub mod doctor;
+mod exhaustion;
 pub mod external_clients;
 #[cfg(test)]
 mod fixtures;

@@ -415,7 +415,8 @@ pools:
         let token = self.create_join_token(role);
         let leader = self.agent_address(LVS_1.0).to_string();
         let leader = if self.has_ipv6_agents { "[fd00::101]:7400" } else { &leader };
-        let output = self.create_agent(name, role).run_subcommand(&["join", leader, "--token", &token]);
+        let output =
+            self.create_agent(name, role).run_subcommand(&["join", leader, "--token", &token]);
         let printed = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(output.status.success(), "{name} cannot join: {printed}");
         printed

@@ -94,7 +94,8 @@ pub(crate) async fn probe_uplinks(
         let lost = uplinks.groups_without_gateway.intersection(&answered_elsewhere);
         connected.extend(lost.map(|group| (group.clone(), false)));
         connected.retain(|group, _| {
-            answered_elsewhere.contains(group) || !uplinks.probe(group).is_some_and(Probe::may_be_ignored)
+            answered_elsewhere.contains(group)
+                || !uplinks.probe(group).is_some_and(Probe::may_be_ignored)
         });
         if is_round {
             let without_probe = groups.iter().filter(|vip| !uplinks.probes_gateway(&vip.name));

@@ -18,6 +18,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::error::ClientError;
 use super::secret_files::Secrets;
+use crate::exhaustion::is_exhaustion;
 use unverified::unverified_config;
 
 /// Hint appended to the error when the server rejects the handshake.
@@ -137,6 +138,9 @@ pub enum HandshakeError {
     /// The system has no CA certificates to verify the server with.
     #[error("no system CA certificates found: install ca-certificates")]
     NoAuthorities,
+    /// The handshake cannot be started. Holds the reason.
+    #[error("{0}")]
+    Local(String),
     /// The server's certificate is not trusted, or the server does not support TLS.
     #[error("TLS with {target}: {reason}")]
     Refused { target: SocketAddr, reason: String },
@@ -169,7 +173,7 @@ impl Encryption {
         let handshake_error = |reason: String| HandshakeError::Refused { target, reason };
         let name = match &self.host {
             Some(host) => ServerName::try_from(host.clone())
-                .map_err(|_| handshake_error(format!("invalid TLS server name `{host}`")))?,
+                .map_err(|_| HandshakeError::Local(format!("invalid TLS server name `{host}`")))?,
             None => ServerName::IpAddress(target.ip().into()),
         };
         TlsConnector::from(config).connect(name, connection).await.map_err(|error| {
@@ -243,12 +247,21 @@ pub(crate) fn clear_system_roots_cache() {
 /// Returns the cached client configuration that trusts the system's CAs.
 fn system_roots_config() -> Result<Arc<ClientConfig>, HandshakeError> {
     let mut cached = SYSTEM_ROOTS_CONFIG.lock().unwrap_or_else(PoisonError::into_inner);
-    let config = cached.get_or_insert_with(|| {
+    if cached.is_none() {
+        let found = rustls_native_certs::load_native_certs();
+        // An incomplete list would make trusted servers fail.
+        for error in &found.errors {
+            if let rustls_native_certs::ErrorKind::Io { inner, .. } = &error.kind
+                && is_exhaustion(inner)
+            {
+                return Err(HandshakeError::Local(format!("reading the system's CAs: {inner}")));
+            }
+        }
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        (!roots.is_empty()).then(|| Arc::new(config_with_roots(roots)))
-    });
-    config.clone().ok_or(HandshakeError::NoAuthorities)
+        roots.add_parsable_certificates(found.certs);
+        *cached = Some((!roots.is_empty()).then(|| Arc::new(config_with_roots(roots))));
+    }
+    cached.clone().flatten().ok_or(HandshakeError::NoAuthorities)
 }
 
 fn config_with_roots(roots: RootCertStore) -> ClientConfig {

@@ -12,7 +12,7 @@ use lvsmesh_core::model::Secret;
 use nix::unistd::{User, geteuid};
 use tokio::sync::watch;
 
-use super::connect::ProbeResult;
+use super::connect::{ProbeResult, TimeLimit};
 use crate::config::{Checks, Config};
 use crate::external_clients::secret_files::Secrets;
 use crate::scripts::program::{build_command, run_to_completion};
@@ -123,16 +123,18 @@ impl AllowedPrograms {
 
     /// Runs the program or script `name` for a real server. With `dynamic`, an exit status of 2 or more gives the
     /// weight `status - 2`, except 126 and 127.
-    pub(super) async fn probe(&self, name: &str, target: SocketAddr, dynamic: bool) -> ProbeResult {
+    pub(super) async fn probe(
+        &self,
+        name: &str,
+        target: SocketAddr,
+        dynamic: bool,
+        limit: &TimeLimit,
+    ) -> ProbeResult {
         let reloaded = self.reloaded_allowlist.borrow().clone();
         let current = reloaded.as_deref().unwrap_or(self);
         if let Some(runner) = current.script_runners.get(name) {
             let request = Request::Check { name: name.to_owned(), real_server: target };
-            return exit_to_result(
-                name,
-                runner.run(&request).await.map_err(|error| error.to_string()),
-                dynamic,
-            );
+            return exit_to_result(name, run_script(runner, &request, limit).await, dynamic);
         }
         current.run(name, &[target.ip().to_string(), target.port().to_string()], dynamic).await
     }
@@ -155,6 +157,18 @@ impl AllowedPrograms {
             .map_err(|error| format!("check command `{name}`: {}", chain(&error)));
         exit_to_result(name, exit, dynamic)
     }
+}
+
+/// Runs a script through the runner, and excuses a timeout that the runner has caused.
+pub(super) async fn run_script(
+    runner: &Runner,
+    request: &Request,
+    limit: &TimeLimit,
+) -> Result<Ended, String> {
+    let exit = runner.run_watched(request, limit.duration, |error| {
+        limit.result.get_or_init(|| ProbeResult::NotRun(error.to_string()));
+    });
+    exit.await.map_err(|error| error.to_string())
 }
 
 /// Converts a program's exit status to a probe result.
@@ -183,9 +197,12 @@ mod tests {
 
     use std::time::Duration;
 
+    use tokio::net::UnixListener;
+
     use super::*;
     use crate::health::probe::{Probe, ProbeKind};
     use crate::scripts::program::MAX_OUTPUT_LEN;
+    use crate::scripts::protocol;
 
     /// Runs a command check with the shell script `script`.
     async fn probe_script(script: &str, timeout: Duration) -> ProbeResult {
@@ -259,7 +276,8 @@ mod tests {
     #[tokio::test]
     async fn unknown_or_missing_command_does_not_fail_real_server() {
         let target = SocketAddr::from(([192, 0, 2, 3], 80));
-        let result = AllowedPrograms::default().probe("own", target, false).await;
+        let limit = TimeLimit::new(Duration::from_secs(20));
+        let result = AllowedPrograms::default().probe("own", target, false, &limit).await;
         assert_eq!(
             result,
             ProbeResult::NotRun("`checks.commands` in agent.toml has no `own`".into())
@@ -267,6 +285,51 @@ mod tests {
         let commands = BTreeMap::from([("own".to_owned(), vec!["/no/such/program".to_owned()])]);
         let allowed =
             AllowedPrograms::new(&Checks { commands, ..Checks::default() }, Path::new("/none"));
-        assert!(matches!(allowed.probe("own", target, false).await, ProbeResult::NotRun(_)));
+        assert!(matches!(
+            allowed.probe("own", target, false, &limit).await,
+            ProbeResult::NotRun(_)
+        ));
+    }
+
+    /// Runs a script that never ends, through a runner that sends these responses to its pings and then hangs.
+    async fn probe_through_runner(responses: Vec<Result<Option<Ended>, String>>) -> ProbeResult {
+        let directory = tempfile::tempdir().unwrap();
+        let listener = UnixListener::bind(directory.path().join("scripts.sock")).unwrap();
+        let runner = tokio::spawn(async move {
+            let _script = listener.accept().await.unwrap();
+            for response in responses {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                assert_eq!(protocol::receive::<Request>(&mut stream).await.unwrap(), Request::Ping);
+                protocol::send(&mut stream, &response).await.unwrap();
+            }
+            std::future::pending::<()>().await;
+        });
+        let script_runners = [("own".to_owned(), Runner::in_run_dir(directory.path()))].into();
+        let allowed = Arc::new(AllowedPrograms { script_runners, ..AllowedPrograms::default() });
+        let check = Check { command: Some("own".to_owned()), ..Check::new(CheckKind::Command) };
+        let target = SocketAddr::from(([192, 0, 2, 3], 3306)).into();
+        let kind = ProbeKind::from_check(&check, &allowed);
+        let result = Probe { kind, target, timeout: Duration::from_secs(4) }.run().await;
+        runner.abort();
+        result
+    }
+
+    #[tokio::test]
+    async fn timeout_of_a_script_counts_only_while_its_runner_responds() {
+        let (hung, hung_later, working, older) = tokio::join!(
+            probe_through_runner(Vec::new()),
+            probe_through_runner(vec![Ok(None)]),
+            probe_through_runner(vec![Ok(None); 4]),
+            probe_through_runner(vec![Err("invalid request".to_owned()); 4]),
+        );
+        for result in [hung, hung_later] {
+            assert!(
+                matches!(&result, ProbeResult::NotRun(it) if it.contains("runner")),
+                "{result:?}"
+            );
+        }
+        for result in [working, older] {
+            assert_eq!(result, ProbeResult::Failed("`own`: no response within 4s".into()));
+        }
     }
 }

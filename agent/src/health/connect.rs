@@ -2,7 +2,8 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use lvsmesh_core::health::probes::ForwardingPath;
 use lvsmesh_kernel::datagram_error_queue::enable_icmp_errors;
@@ -16,6 +17,7 @@ use tokio_rustls::client::TlsStream;
 use super::source_address::ProbeSource;
 use super::tcp_self_connect;
 use crate::external_clients::tls::{Encryption, HandshakeError};
+use crate::exhaustion::is_exhaustion;
 
 /// The outcome of one probe. A reason is short, and identical for repeated failures with the same cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +28,20 @@ pub(super) enum ProbeResult {
     Failed(String),
     /// The probe could not run because of a local problem, such as a lack of descriptors, ports or memory.
     NotRun(String),
+}
+
+/// The time that a probe may take.
+#[derive(Debug)]
+pub(super) struct TimeLimit {
+    pub(super) duration: Duration,
+    /// The result that applies if the time runs out, once the probe knows a better one than a plain timeout.
+    pub(super) result: OnceLock<ProbeResult>,
+}
+
+impl TimeLimit {
+    pub(super) const fn new(duration: Duration) -> Self {
+        Self { duration, result: OnceLock::new() }
+    }
 }
 
 /// The destination, path and source of a probe.
@@ -109,7 +125,9 @@ pub(super) async fn connect_with_optional_tls(
     let Some(encryption) = encryption else { return Ok(plain) };
     match encryption.handshake(plain, target.address).await {
         Ok(encrypted) => Ok(Box::new(encrypted)),
-        Err(error @ HandshakeError::NoAuthorities) => Err(ProbeResult::NotRun(error.to_string())),
+        Err(error @ (HandshakeError::NoAuthorities | HandshakeError::Local(_))) => {
+            Err(ProbeResult::NotRun(error.to_string()))
+        }
         Err(error @ HandshakeError::Refused { .. }) => Err(ProbeResult::Failed(error.to_string())),
     }
 }
@@ -145,19 +163,26 @@ pub(super) async fn connect_udp(target: &Target) -> Result<UdpSocket, ProbeResul
 
 /// Classifies an I/O error as a failure of the real server or a local problem. `action` describes the failed operation.
 pub(super) fn classify_error(action: &str, error: &io::Error) -> ProbeResult {
-    match error.raw_os_error().map(Errno::from_raw) {
-        // EAGAIN and EADDRNOTAVAIL: no port is left (connect(2)). EPERM: this machine's own firewall.
-        Some(
-            Errno::EMFILE
-            | Errno::ENFILE
-            | Errno::ENOBUFS
-            | Errno::ENOMEM
-            | Errno::EAGAIN
-            | Errno::EADDRNOTAVAIL
-            | Errno::EPERM,
-        ) => ProbeResult::NotRun(error_text(error)),
-        _ => ProbeResult::Failed(format!("{action}: {}", error_text(error))),
+    match is_local_error(error) {
+        true => ProbeResult::NotRun(error_text(error)),
+        false => ProbeResult::Failed(format!("{action}: {}", error_text(error))),
     }
+}
+
+/// Whether `error` shows a problem of this machine, and nothing about the other end.
+fn is_local_error(error: &io::Error) -> bool {
+    // EAGAIN, EADDRINUSE and EADDRNOTAVAIL: no port is left (connect(2)). EPERM: this machine's own firewall.
+    // EAFNOSUPPORT: it has no IPv6. EMSGSIZE: the request does not fit into a datagram.
+    let local_errors = [
+        Errno::EAGAIN,
+        Errno::EADDRINUSE,
+        Errno::EADDRNOTAVAIL,
+        Errno::EPERM,
+        Errno::EAFNOSUPPORT,
+        Errno::EMSGSIZE,
+    ];
+    is_exhaustion(error)
+        || error.raw_os_error().is_some_and(|it| local_errors.contains(&Errno::from_raw(it)))
 }
 
 /// Whether the fault of a probe is a refused connection. Another agent reports only this text.
@@ -179,9 +204,17 @@ mod tests {
     fn local_resource_errors_do_not_fail_real_server() {
         let classify = |errno: Errno| classify_error("asking", &errno.into());
         assert_eq!(classify(Errno::EMFILE), ProbeResult::NotRun("Too many open files".into()));
-        for local_error in
-            [Errno::ENFILE, Errno::ENOBUFS, Errno::ENOMEM, Errno::EADDRNOTAVAIL, Errno::EPERM]
-        {
+        for local_error in [
+            Errno::ENFILE,
+            Errno::ENOBUFS,
+            Errno::ENOMEM,
+            Errno::ENOSPC,
+            Errno::EADDRINUSE,
+            Errno::EADDRNOTAVAIL,
+            Errno::EPERM,
+            Errno::EAFNOSUPPORT,
+            Errno::EMSGSIZE,
+        ] {
             assert!(matches!(classify(local_error), ProbeResult::NotRun(_)), "{local_error}");
         }
         for remote_error in

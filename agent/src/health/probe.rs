@@ -12,7 +12,7 @@ mod udp;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::health::probes::Query;
@@ -21,7 +21,7 @@ use lvsmesh_kernel::vip_probe::ProbeChannels;
 use tokio::time::{Instant, timeout};
 
 use super::command::AllowedPrograms;
-use super::connect::{ProbeResult, Target, VipPath, connect_with_optional_tls};
+use super::connect::{ProbeResult, Target, TimeLimit, VipPath, connect_with_optional_tls};
 use super::conntrack_drops::DropCount;
 use super::remote_probe::RemoteProbe;
 use super::source_address::ProbeSource;
@@ -107,18 +107,19 @@ impl ProbeKind {
             Self::Connect(_) => format!("connecting to {target}"),
             Self::Http(probe, encryption) => probe.url(target, encryption.is_some()),
             Self::Command { name, .. } => format!("`{name}`"),
-            Self::File(file) => format!("reading {}", file.display()),
             Self::Dns(probe) => probe.describe(target),
             Self::Smtp(_) => smtp::describe(target),
             Self::Udp(_) => udp::UdpProbe::describe(target),
             Self::Grpc(probe, _) => probe.describe(target),
             Self::Ping => ping::describe(target),
-            Self::Delegate(_) | Self::Unrunnable(_) => format!("a probe of {target}"),
+            Self::File(_) | Self::Delegate(_) | Self::Unrunnable(_) => {
+                format!("a probe of {target}")
+            }
         }
     }
 
-    /// Runs the probe, which may put the result that applies if its time runs out into `at_timeout`.
-    async fn run(&self, target: &Target, at_timeout: &OnceLock<ProbeResult>) -> ProbeResult {
+    /// Runs the probe. The caller enforces `limit`.
+    async fn run(&self, target: &Target, limit: &TimeLimit) -> ProbeResult {
         match self {
             Self::Connect(encryption) => {
                 match connect_with_optional_tls(target, encryption.as_ref()).await {
@@ -127,12 +128,15 @@ impl ProbeKind {
                 }
             }
             Self::Http(probe, encryption) => {
-                probe.run(target, encryption.as_ref(), at_timeout).await
+                probe.run(target, encryption.as_ref(), &limit.result).await
             }
             Self::Command { allowed, name, dynamic } => {
-                allowed.probe(name, target.address, *dynamic).await
+                allowed.probe(name, target.address, *dynamic, limit).await
             }
-            Self::File(file) => file::run(file).await,
+            Self::File(file) => {
+                limit.result.get_or_init(|| ProbeResult::NotRun(file::describe_timeout(file)));
+                file::run(file).await
+            }
             Self::Dns(probe) => probe.run(target).await,
             Self::Smtp(name) => smtp::run(target, name.as_deref()).await,
             Self::Udp(probe) => probe.run(target).await,
@@ -182,17 +186,17 @@ impl Probe {
     }
 
     async fn run_with_drops(&self, drops: DropCount) -> ProbeResult {
-        let at_timeout = OnceLock::new();
+        let limit = TimeLimit::new(self.timeout);
         // Boxed because the future is large, and each enclosing future would reserve its size twice.
-        let probing = Box::pin(self.kind.run(&self.target, &at_timeout));
-        self.with_timeout(drops, &at_timeout, probing).await
+        let probing = Box::pin(self.kind.run(&self.target, &limit));
+        self.with_timeout(drops, &limit, probing).await
     }
 
     /// Awaits `probing` with the probe's timeout.
     async fn with_timeout(
         &self,
         drops: DropCount,
-        at_timeout: &OnceLock<ProbeResult>,
+        limit: &TimeLimit,
         probing: impl Future<Output = ProbeResult>,
     ) -> ProbeResult {
         let Self { ref kind, ref target, timeout: probe_timeout } = *self;
@@ -204,13 +208,16 @@ impl Probe {
             Err(_) if matches!(kind, ProbeKind::Udp(udp_probe) if udp_probe.is_reply_optional()) => {
                 ProbeResult::Healthy
             }
-            Err(_) if at_timeout.get() == Some(&ProbeResult::Healthy) => ProbeResult::Healthy,
-            Err(_) if !matches!(kind, ProbeKind::File(_)) && drops.has_risen() => {
-                ProbeResult::NotRun(
-                    "timed out while the local connection tracking table was full".to_owned(),
-                )
+            Err(_)
+                if let Some(result @ (ProbeResult::Healthy | ProbeResult::NotRun(_))) =
+                    limit.result.get() =>
+            {
+                result.clone()
             }
-            Err(_) if let Some(result) = at_timeout.get() => result.clone(),
+            Err(_) if drops.has_risen() => ProbeResult::NotRun(
+                "timed out while the local connection tracking table was full".to_owned(),
+            ),
+            Err(_) if let Some(result) = limit.result.get() => result.clone(),
             Err(_) => ProbeResult::Failed(format!(
                 "{}: no response within {probe_timeout:?}",
                 kind.describe(target.address)
@@ -242,14 +249,14 @@ pub(super) async fn run_own_probe(probe: Probe) -> ProbeResult {
 
 /// Completes a probe whose TCP connect is already in progress.
 pub(super) async fn finish_tcp_probe(probe: Probe, tcp_connect: TcpConnect) -> ProbeResult {
-    let at_timeout = OnceLock::new();
-    let probing = probe.with_timeout(tcp_connect.drops, &at_timeout, tcp_connect.finish());
+    let limit = TimeLimit::new(probe.timeout);
+    let probing = probe.with_timeout(tcp_connect.drops, &limit, tcp_connect.finish());
     discard_late_failure(probe.timeout, probing).await
 }
 
 /// Discards a failure that took more than twice the timeout: this machine was overloaded, so the real server may be
 /// healthy.
-async fn discard_late_failure(
+pub(super) async fn discard_late_failure(
     probe_timeout: Duration,
     probing: impl Future<Output = ProbeResult>,
 ) -> ProbeResult {
@@ -262,4 +269,46 @@ async fn discard_late_failure(
         );
     }
     result
+}
+
+#[cfg(test)]
+mod tests {
+    use lvsmesh_core::model::HttpCheck;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    async fn run(check: &Check, address: SocketAddr, timeout: Duration) -> ProbeResult {
+        let kind = ProbeKind::from_check(check, &Arc::default());
+        Probe { kind, target: address.into(), timeout }.run().await
+    }
+
+    #[tokio::test]
+    async fn request_that_cannot_be_built_does_not_fail_real_server() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let page = Some(HttpCheck { path: "/a b".to_owned(), ..HttpCheck::default() });
+        let with_host = |kind| Check { host: Some("a b".to_owned()), ..Check::new(kind) };
+        let checks = [
+            Check { page, ..Check::new(CheckKind::Http) },
+            with_host(CheckKind::Grpc),
+            with_host(CheckKind::Tls),
+        ];
+        for check in checks {
+            let result = run(&check, listener.local_addr().unwrap(), Duration::from_secs(20)).await;
+            assert!(matches!(result, ProbeResult::NotRun(_)), "{:?}: {result:?}", check.kind);
+        }
+    }
+
+    #[test]
+    fn read_that_hangs_does_not_fail_real_server() {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_all().max_blocking_threads(1).build().unwrap();
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let _occupied = runtime.spawn_blocking(move || released.recv());
+        let check = Check { file: Some("/hung".to_owned()), ..Check::new(CheckKind::File) };
+        let address = SocketAddr::from(([192, 0, 2, 3], 80));
+        let result = runtime.block_on(run(&check, address, Duration::from_millis(50)));
+        drop(release);
+        assert_eq!(result, ProbeResult::NotRun("reading /hung takes too long".to_owned()));
+    }
 }

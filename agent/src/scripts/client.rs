@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::time::Duration;
 
 use tokio::net::UnixStream;
@@ -19,6 +20,9 @@ pub(crate) enum ScriptError {
     /// `lvs-scripts.service` is not running.
     #[error("cannot reach the script runner at {}: {error}; see `systemctl status lvs-scripts`", socket.display())]
     Unreachable { socket: PathBuf, error: io::Error },
+    /// The runner accepts connections, but is stopped or blocked.
+    #[error("the script runner does not respond; see `systemctl status lvs-scripts`")]
+    Stalled,
     /// The runner rejected the request. Holds its error message.
     #[error("{0}")]
     Refused(String),
@@ -46,11 +50,41 @@ impl Runner {
     ///
     /// Fails if the runner is unreachable or does not start the script.
     pub(crate) async fn run(&self, request: &Request) -> Result<Ended, ScriptError> {
-        // A check must detect a missing runner before its own timeout, which would count as a failure of the real
-        // server.
-        let connect_timeout =
-            if matches!(request, Request::Check { .. }) { Duration::ZERO } else { RESTART_TIMEOUT };
-        self.send_request(request, connect_timeout).await?.ok_or(ScriptError::NotStarted)
+        self.send_request(request, RESTART_TIMEOUT).await?.ok_or(ScriptError::NotStarted)
+    }
+
+    /// Like [`Self::run`], for a check or a tracked script whose caller applies `time_limit`. Does not wait for a
+    /// runner that is restarting, and calls `on_stall` if the runner stops responding. A timeout is then not the
+    /// script's fault. No stall that goes unnoticed takes more than half of the time limit.
+    pub(crate) async fn run_watched(
+        &self,
+        request: &Request,
+        time_limit: Duration,
+        on_stall: impl FnOnce(ScriptError),
+    ) -> Result<Ended, ScriptError> {
+        let mut running = pin!(self.send_request(request, Duration::ZERO));
+        let response = tokio::select! {
+            biased;
+            response = &mut running => response,
+            () = self.wait_for_stall(time_limit / 4) => {
+                on_stall(ScriptError::Stalled);
+                running.await
+            }
+        };
+        response?.ok_or(ScriptError::NotStarted)
+    }
+
+    /// Pings the runner every `interval`, until it does not respond within that time. The runner has one thread, so
+    /// whatever keeps it from starting a script or reporting its end also keeps it from responding.
+    async fn wait_for_stall(&self, interval: Duration) {
+        loop {
+            sleep(interval).await;
+            let response =
+                timeout(interval, self.send_request(&Request::Ping, Duration::ZERO)).await;
+            if !matches!(response, Ok(Ok(_) | Err(ScriptError::Refused(_)))) {
+                return;
+            }
+        }
     }
 
     /// Runs a notify script. An exit status other than 0 is an error.
@@ -79,13 +113,6 @@ impl Runner {
             }
             Err(error) => Some(Err(error.to_string())),
         }
-    }
-
-    /// Runs a tracked script, without waiting for a runner that is restarting.
-    pub(crate) async fn run_track_script(&self, name: &str) -> Result<Ended, ScriptError> {
-        self.send_request(&Request::Track { name: name.to_owned() }, Duration::ZERO)
-            .await?
-            .ok_or(ScriptError::NotStarted)
     }
 
     pub(crate) async fn request_config_reload(&self) -> Result<(), String> {

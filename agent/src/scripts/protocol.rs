@@ -27,6 +27,8 @@ pub enum Request {
     Notify { name: String, state: String, priority: u8 },
     /// Runs nothing, and fails if any script would be rejected.
     Verify,
+    /// Runs nothing. Any response shows that the runner is not blocked.
+    Ping,
     /// Reloads `agent.toml`, unless the file or any of its scripts would be rejected.
     Reload,
     /// Reports that the agent has started. The runner reloads `agent.toml` as soon as the file is acceptable.

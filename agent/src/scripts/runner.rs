@@ -136,7 +136,7 @@ async fn handle_request(stream: &mut UnixStream, loaded: &Mutex<LoadedConfig>) -
 /// Executes `request`. With `detached`, the script also outlives this process.
 async fn execute(config: &Config, request: &Request, detached: bool) -> Response {
     let (section, name, script, values) = match request {
-        Request::Reload | Request::Started => return Ok(None),
+        Request::Ping | Request::Reload | Request::Started => return Ok(None),
         Request::Verify => return script_errors(config).next().map_or(Ok(None), Err),
         Request::Check { name, real_server } => {
             let values = vec![

@@ -58,7 +58,8 @@ pub(super) fn stop_warning(state: &State, raft: &RaftStatus, member: &Member) ->
 /// Whether the survivor of a pair has declared `member` down. The log does not show that to the other nodes.
 fn is_declared_down(evidence: Evidence<'_>, member: &Member) -> bool {
     evidence.raft.declared_down == Some(member.id)
-        || successful_responses(evidence.responses).any(|(_, it)| it.declared_partner == member.id.0)
+        || successful_responses(evidence.responses)
+            .any(|(_, it)| it.declared_partner == member.id.0)
 }
 
 /// Returns the warning for the directors that get no vote because `member` is declared down, if there are any.

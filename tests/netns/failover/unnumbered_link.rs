@@ -21,7 +21,8 @@ fn start_pair(keys: &str) -> (Fleet, [Echo; 2]) {
         lab.run_on(name, "ip -4 address flush dev eth1");
         Echo::start(lab.node(name))
     });
-    let options = Options { without_witness: true, dedicated_directors: true, ..Options::default() };
+    let options =
+        Options { without_witness: true, dedicated_directors: true, ..Options::default() };
     let fleet = Fleet::start_on(lab, &options);
     let document = format!(
         "fleet: {{ name: {FLEET}, no_quorum: auto }}
@@ -48,7 +49,9 @@ fn assert_silent_port_moves_the_vip(fleet: &Fleet) {
     fleet.lab.run_on_switch("ip link set eth1-lvs-1 nomaster");
     wait_until_served_by(fleet, LVS_2.0);
     fleet.wait_for_status("the silent port is named", TIMEOUT, |status| {
-        status.all_warnings().contains("lvs-1: vips/wan: neither the gateway nor an arbiter answers")
+        status
+            .all_warnings()
+            .contains("lvs-1: vips/wan: neither the gateway nor an arbiter answers")
     });
 }
 

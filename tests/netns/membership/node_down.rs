@@ -79,7 +79,8 @@ fn join_director_after_node_down(cluster: &mut Cluster) -> String {
 #[test]
 fn director_that_joins_after_the_command_is_named_with_the_remedy() {
     let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
-    let warning = "rs-2 cannot take over until lvs-2 returns, or until you run `lvsctl node remove lvs-2`";
+    let warning =
+        "rs-2 cannot take over until lvs-2 returns, or until you run `lvsctl node remove lvs-2`";
     let printed = join_director_after_node_down(&mut cluster);
     assert!(printed.contains(warning), "{printed}");
     for node in [A, RS_2.0] {

@@ -111,7 +111,8 @@ impl Segment {
             .collect();
         let lacks_ipv4 = !own.iter().any(|own| own.addr().is_ipv4());
         let any_source = |target: IpAddr| {
-            source(target).or((lacks_ipv4 && target.is_ipv4()).then_some(Ipv4Addr::UNSPECIFIED.into()))
+            source(target)
+                .or((lacks_ipv4 && target.is_ipv4()).then_some(Ipv4Addr::UNSPECIFIED.into()))
         };
         let Candidates { arbiters, gateways, route_gateways } = candidates;
         let uses_routes = arbiters.is_empty() && networks().next().is_none();
@@ -137,7 +138,14 @@ impl Segment {
         let own_addresses = own.iter().map(|it| it.addr()).filter(is_distinct).collect();
         let own = networks().map(|own| own.addr()).min_by_key(IpAddr::is_ipv6);
         let neighbours = Neighbours { own, references, has_gateway, directors };
-        Some(Self { ifindex: link.index, mac: link.mac?, neighbours, has_route_gateway, sources, own_addresses })
+        Some(Self {
+            ifindex: link.index,
+            mac: link.mac?,
+            neighbours,
+            has_route_gateway,
+            sources,
+            own_addresses,
+        })
     }
 }
 

@@ -59,7 +59,9 @@ impl GrpcProbe {
         let authority = authority(self.host.as_deref(), target);
         let origin: Uri = match format!("{scheme}://{authority}/").parse() {
             Ok(origin) => origin,
-            Err(error) => return failed(&error.to_string()),
+            Err(error) => {
+                return ProbeResult::NotRun(format!("cannot build the gRPC request: {error}"));
+            }
         };
         // The HTTP/2 tasks end with this call, regardless of the peer.
         let tasks = Tasks::default();

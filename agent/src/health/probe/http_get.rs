@@ -80,7 +80,9 @@ impl HttpProbe {
                 request.headers_mut().extend(headers);
                 request
             }
-            Err(error) => return ProbeResult::Failed(format!("{url}: {error}")),
+            Err(error) => {
+                return ProbeResult::NotRun(format!("cannot build the HTTP request: {error}"));
+            }
         };
         let read = |response| self.check_response(response, &url, at_timeout);
         let interim = InterimResponses::default();
