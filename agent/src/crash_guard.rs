@@ -282,7 +282,7 @@ impl GuardState {
         Ok(())
     }
 
-    /// Writes one line to the guard. The write is atomic (pipe(7)), because even the longest line, an advert of 20 IPv6
+    /// Writes one line to the guard. The write is atomic (pipe(7)), because even the longest line, an advert of 89 IPv6
     /// addresses in hexadecimal, is below `PIPE_BUF`.
     fn send_line(&mut self, line: Line) {
         let Some((child, pipe)) = &mut self.process else { return };

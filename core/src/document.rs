@@ -68,7 +68,9 @@ pub mod limits {
     pub use super::health_check::{RETRIES, RETRY_DELAY, TIMEOUT};
     pub use super::ipvs::{IPVS_TIMEOUT, SYNC_MAXLEN};
     pub use super::pool::CHECKS;
-    pub use super::vip::{EXCLUDED, GARP_INTERVAL, GARP_REFRESH, GARP_REPEAT, VIP_ADDRESSES};
+    pub use super::vip::{
+        EXCLUDED, GARP_INTERVAL, GARP_REFRESH, GARP_REPEAT, MAX_GROUP_ADDRESSES, max_advertised,
+    };
     pub use super::vrrp::{
         ADVERT_STEP_V2, ADVERT_STEP_V3, ADVERT_V2, ADVERT_V3, PASS, UNICAST_PEERS,
     };

@@ -45,11 +45,12 @@ impl Feature {
     pub const KEPT_CONNECTIONS: Self =
         Self::new(11, "TCP connections that survive a failover by default");
     pub const VOTE_SWAP: Self = Self::new(11, "`lvsctl node down` with more than two voters");
+    pub const LARGE_ADVERTS: Self = Self::new(11, "more than 20 addresses in a VRRP advert");
     pub const SHARED_POOLS: Self = Self::new(11, "one pool for services on several ports");
     pub const REMOVAL_DRAIN: Self =
         Self::new(11, "removed real servers that keep their connections while they drain");
 
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::NARROW_FORWARDING,
         Self::VIEWER_BY_DEFAULT,
         Self::CHECKED_NEW_SERVERS,
@@ -59,6 +60,7 @@ impl Feature {
         Self::ADAPTIVE_QUORUM,
         Self::KEPT_CONNECTIONS,
         Self::VOTE_SWAP,
+        Self::LARGE_ADVERTS,
         Self::SHARED_POOLS,
         Self::REMOVAL_DRAIN,
     ];

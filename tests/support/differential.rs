@@ -2,6 +2,7 @@
 //! events. The observed state must match after each event. In the other direction, the fleet's export runs under
 //! keepalived, and must have the same holders.
 
+pub mod checks;
 pub mod generated;
 
 use std::collections::BTreeMap;

@@ -3,10 +3,13 @@
 //! An older agent would ignore such a key, so a document is committed only if the cluster version covers all of them.
 //! An older client would drop it.
 
+use std::collections::BTreeMap;
+
 use super::grammar::simple_fields::Settings;
 use super::{ipvs, pool, service, vip, vrrp};
 use crate::model::{Connections, Document, NewServers, NoQuorum, Pool, PoolSource, ServicePorts};
 use crate::version::{Feature, OLDEST};
+use crate::vrrp::Advert;
 
 /// A key or command that requires a feature level above [`OLDEST`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +41,7 @@ pub fn needs(document: &Document) -> Vec<Need> {
         needs.extend(object_needs(|| format!("vips[{index}]"), &vip::SETTINGS, group));
         needs.extend(object_needs(|| format!("vips[{index}].vrrp"), &vrrp::SETTINGS, &group.vrrp));
     }
+    needs.extend(large_advert_needs(document));
     let ports = ServicePorts::new(document);
     for (index, pool) in document.pools.iter().enumerate() {
         needs.extend(shared_pool_need(index, pool, &ports));
@@ -50,6 +54,23 @@ pub fn needs(document: &Document) -> Vec<Need> {
     }
     for (index, service) in document.services.iter().enumerate() {
         needs.extend(object_needs(|| format!("services[{index}]"), &service::SETTINGS, service));
+    }
+    needs
+}
+
+/// The previous release allows 20 advertised addresses in a group, and in the groups of one virtual router.
+fn large_advert_needs(document: &Document) -> Vec<Need> {
+    let (mut needs, mut count_by_router) = (Vec::new(), BTreeMap::new());
+    for (index, vip) in document.vips.iter().enumerate().filter(|(_, vip)| !vip.is_routed()) {
+        let router = (vip.advert_interface(), vip.vrrp.vrid, vip.is_ipv6_only());
+        let router_count: &mut usize = count_by_router.entry(router).or_default();
+        *router_count += Advert::from_vip(vip).addresses.len();
+        let count = vip.advertised().len().max(*router_count);
+        needs.extend((count > 20).then(|| Need {
+            path: format!("vips[{index}].addresses"),
+            word: format!("{count} advertised addresses"),
+            level: Feature::LARGE_ADVERTS.level(),
+        }));
     }
     needs
 }

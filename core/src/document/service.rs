@@ -34,7 +34,7 @@ settings! {
     Key::new("vip", Kind::Name, "Its VIP group").required();
     Key::new("addresses", Kind::List(&Kind::Text("address")),
         "Addresses of the VIP group to listen on. Other services can use the same port on the group's other \
-        addresses").up_to(220).default("all");
+        addresses").up_to(255).default("all");
     Key::new("port", Kind::Number(&PORT_OR_ALL), "Port to listen on. 0 matches all ports and requires `persistence`")
         .default("required, or `fwmark`");
     Key::new("protocol", Kind::Word(&listen::PROTOCOL), "Protocol").defaults_to(literal!("tcp"));

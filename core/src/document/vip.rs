@@ -21,12 +21,14 @@ settings! {
     VIP, SETTINGS: Vip { name, addresses, excluded, prefixes, interface, attach, garp, vrrp = Vrrp::new(0), routed }
     Key::new("name", Kind::Name, "Name of the VIP group").required();
     Key::new("addresses", Kind::List(&Kind::Text("address")),
-        "IPv4 and IPv6 addresses: up to 20 (the most that keepalived reads from an advert), or 1 to 200 in a routed \
-         group. With `[]`, the group only runs notify scripts and adds routes. A prefix length gives the holder a \
+        "IPv4 and IPv6 addresses: up to 255, or 89 if all are IPv6, which is what an advert holds. A routed group has \
+         1 to 200. With `[]`, the group only runs notify scripts and adds routes. A prefix length gives the holder a \
          route to that network, and is not allowed in a routed group. A link-local address such as `fe80::1` may be \
-         in one group on each interface, and no service listens on it. Programs can use it only with `attach: address`").up_to(200).required();
+         in one group on each interface, and no service listens on it. Programs can use it only with `attach: address`")
+        .up_to(MAX_GROUP_ADDRESSES).required();
     Key::new("excluded", Kind::List(&Kind::Text("address")),
-        "Up to 200 more addresses that are left out of VRRP adverts, like `virtual_ipaddress_excluded`")
+        "Up to 200 more addresses that are left out of VRRP adverts, like `virtual_ipaddress_excluded`. A group has \
+         at most 255 in all")
         .up_to(*EXCLUDED.end());
     Key::new("interface", Kind::Text("1 to 15 bytes"),
         "Network interface for the VIPs on each director").default("required, unless routed");
@@ -55,11 +57,11 @@ settings! {
         "Settings for `attach: routed`. The only other keys allowed in such a group are `name`, `addresses`, \
          `directors` and `trial`");
     Key::new("probe", Kind::Boolean,
-        "Claims the addresses only if no other host answers ARP or NDP for them. Turn it off if the network answers \
-         every request").defaults_to(literal!(true)) => probe.omit_default();
+        "Claims the addresses only if no other host answers ARP or NDP for them, of which the first 20 are asked for. \
+         Turn it off if the network answers every request").defaults_to(literal!(true)) => probe.omit_default();
     Key::new("labels", Kind::List(&Kind::Map(&address_labels::LABEL)),
-        "Labels of IPv4 addresses, as `ip address` and `ifconfig` show them. Requires `attach: address`").up_to(220)
-        => labels.omit_default();
+        "Labels of IPv4 addresses, as `ip address` and `ifconfig` show them. Requires `attach: address`")
+        .up_to(MAX_GROUP_ADDRESSES) => labels.omit_default();
     Key::new("failover_set", Kind::Name,
         "Groups with the same name move together, independently of other groups. A named set has no lease, and needs \
          `no_quorum: auto` or `vrrp-fallback`").defaults_to(literal!("default")) => failover_set.omit_default();
@@ -91,8 +93,15 @@ settings! {
 pub(crate) const ATTACH: Keywords<Attach> =
     Keywords { noun: "attach mode", all: &Attach::ALL, name: Attach::name, planned: &[] };
 
-/// Valid numbers of advertised addresses in a VIP group. keepalived reads at most 20 from an advert (`VRRP_MAX_VIP`).
-pub const VIP_ADDRESSES: RangeInclusive<usize> = 0..=20;
+/// Maximum number of addresses in a VIP group, advertised or not.
+pub const MAX_GROUP_ADDRESSES: usize = 255;
+
+/// Returns how many addresses an advert can list. Its count has one byte, and keepalived fits it into a frame of
+/// 1500 bytes.
+#[must_use]
+pub const fn max_advertised(is_ipv6: bool) -> usize {
+    if is_ipv6 { 89 } else { 255 }
+}
 
 /// Valid numbers of addresses that a VIP group excludes from adverts. Each is refreshed twice a second.
 pub const EXCLUDED: RangeInclusive<usize> = 0..=200;
@@ -296,9 +305,11 @@ fn validate_addresses<'a>(
     findings: &mut Findings,
 ) {
     let advertised_count = vip.advertised().len();
-    let limit = if vip.is_routed() { &routed_vips::ADDRESS_COUNT } else { &VIP_ADDRESSES };
+    let advertisable = 0..=max_advertised(vip.is_ipv6_only());
+    let limit = if vip.is_routed() { &routed_vips::ADDRESS_COUNT } else { &advertisable };
     findings.validate_count(&format!("{path}.addresses"), "addresses", advertised_count, limit);
-    findings.validate_count(&format!("{path}.excluded"), "addresses", vip.excluded, &EXCLUDED);
+    let room = MAX_GROUP_ADDRESSES.saturating_sub(advertised_count).min(*EXCLUDED.end());
+    findings.validate_count(&format!("{path}.excluded"), "addresses", vip.excluded, &(0..=room));
     for (index, &address) in vip.addresses.iter().enumerate() {
         let path = address_path(path, vip, index);
         findings.validate_unicast(&path, address);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::grammar::Findings;
-use super::vip::VIP_ADDRESSES;
+use super::vip::max_advertised;
 use crate::model::Vip;
 use crate::vrrp::Advert;
 
@@ -61,7 +61,7 @@ impl<'a> VirtualRouters<'a> {
                 .depends_on(identity.clone())
                 .depends_on(in_both(key));
         }
-        let max = *VIP_ADDRESSES.end();
+        let max = max_advertised(vip.is_ipv6_only());
         if address_count > max && earlier_count <= max {
             findings
                 .add(

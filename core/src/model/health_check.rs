@@ -304,6 +304,24 @@ pub struct HttpCheck {
     pub digest: Option<String>,
 }
 
+impl HttpCheck {
+    /// Percent-encodes the bytes of a path and query that a request cannot have, and no others.
+    #[must_use]
+    pub fn encode_path(path: &str) -> String {
+        let (mut encoded, mut is_query) = (String::new(), false);
+        for byte in path.bytes() {
+            is_query |= byte == b'?';
+            let invalid = if is_query { b"<>\"" } else { b"<>`" };
+            if byte.is_ascii_graphic() && !invalid.contains(&byte) {
+                encoded.push(byte.into());
+            } else {
+                encoded += &format!("%{byte:02X}");
+            }
+        }
+        encoded
+    }
+}
+
 impl Default for HttpCheck {
     fn default() -> Self {
         Self {
@@ -415,5 +433,24 @@ impl RecordType {
             Self::Soa => "soa",
             Self::Txt => "txt",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::uri::PathAndQuery;
+
+    use super::*;
+
+    #[test]
+    fn encoded_path_can_be_sent_and_a_path_that_can_be_sent_is_unchanged() {
+        for character in '\0'..='\x7f' {
+            for path in [format!("/a{character}b"), format!("/?a{character}b")] {
+                let encoded = HttpCheck::encode_path(&path);
+                assert!(encoded.parse::<PathAndQuery>().is_ok(), "{path:?}");
+                assert_eq!(encoded == path, path.parse::<PathAndQuery>().is_ok(), "{path:?}");
+            }
+        }
+        assert_eq!(HttpCheck::encode_path("/é?a=%20<5"), "/%C3%A9?a=%20%3C5");
     }
 }

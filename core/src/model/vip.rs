@@ -15,9 +15,8 @@ use super::routes_and_rules::{VipRoute, VipRule};
 pub struct Vip {
     /// 1 to 63 characters of `[a-z0-9-]`, unique among VIP groups.
     pub name: String,
-    /// All addresses, starting with the advertised ones, of which there are at most 20 so that keepalived can read the
-    /// advert. IPv4 and IPv6 may be mixed. No address is in two groups, except a link-local one on different
-    /// interfaces. Link-local addresses are not [served](Self::served).
+    /// All addresses, at most 255, starting with the advertised ones. IPv4 and IPv6 may be mixed. No address is in two
+    /// groups, except a link-local one on different interfaces. Link-local addresses are not [served](Self::served).
     pub addresses: Vec<IpAddr>,
     /// Number of trailing addresses that adverts omit, at most 200. This is the document's `excluded` and keepalived's
     /// `virtual_ipaddress_excluded`.
@@ -199,10 +198,18 @@ impl Vip {
         self.vrrp.interface.as_deref().filter(|name| *name != self.interface)
     }
 
+    /// Returns the addresses that stand for the group: a machine that answers for all of them holds it. There are few,
+    /// because their probes are sent at once, and every reply must fit into a socket's buffer.
+    #[must_use]
+    pub fn representatives(&self) -> &[IpAddr] {
+        const MAX_COUNT: usize = 20;
+        self.advertised().get(..MAX_COUNT).unwrap_or_else(|| self.advertised())
+    }
+
     /// Returns the VIPs that are probed with ARP or NDP before a claim. If empty, only adverts reveal another master.
     #[must_use]
     pub fn probed(&self) -> &[IpAddr] {
-        if self.probe { self.advertised() } else { &[] }
+        if self.probe { self.representatives() } else { &[] }
     }
 
     /// Whether all advertised addresses are IPv6. VRRP then runs over IPv6, whose VRIDs are separate from those of

@@ -3,6 +3,7 @@
 mod address_prefixes;
 mod agent_configs;
 mod behaviour_differences;
+mod check_differences;
 mod check_sources;
 mod director_roles;
 mod failover_sets;
@@ -21,6 +22,7 @@ mod source_positions;
 mod sources_and_labels;
 mod syntax_tree;
 mod track_section;
+mod translate_checks;
 mod translate_virtual_servers;
 
 use std::sync::Arc;

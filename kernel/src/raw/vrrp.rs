@@ -144,7 +144,7 @@ impl VrrpSocket {
 
     /// Reads the next queued packet into `buffer`. Returns `None` if there is none, or if its IP header is incomplete.
     ///
-    /// Truncates a packet that does not fit. An advert with 20 addresses has 20 + 8 + 80 + 8 bytes.
+    /// Truncates a packet that does not fit. An advert with 255 addresses has 20 + 8 + 1020 + 8 bytes.
     ///
     /// # Errors
     ///

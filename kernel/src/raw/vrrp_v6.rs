@@ -105,7 +105,7 @@ impl VrrpSocketV6 {
     /// Reads the next queued packet into `buffer`. Returns `None` if there is none, or if the kernel did not report its
     /// addresses and hop limit.
     ///
-    /// Truncates a packet that does not fit. An advert with 20 addresses has 8 + 320 bytes.
+    /// Truncates a packet that does not fit. An advert with 255 addresses has 8 + 4080 bytes.
     ///
     /// # Errors
     ///

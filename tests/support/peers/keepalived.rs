@@ -147,10 +147,26 @@ impl Keepalived {
     /// Starts keepalived with a complete configuration, including IPVS.
     #[must_use]
     pub fn start_with_config(lab: &Lab, node: &Node, config: &str) -> Self {
+        Self::start_command(lab, node, config, Command::new("keepalived"))
+    }
+
+    /// Starts only keepalived's health checks. It needs no IPVS, because `without_ipvs.c` discards its requests.
+    #[must_use]
+    pub fn start_checkers(lab: &Lab, node: &Node, config: &str) -> Self {
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/support/peers/without_ipvs.c");
+        let library = lab.directory(&node.name).join("without_ipvs.so");
+        let built =
+            Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status();
+        assert!(built.expect("Rust needs a C compiler too").success());
+        let mut command = Command::new("keepalived");
+        command.arg("--check").env("LD_PRELOAD", library);
+        Self::start_command(lab, node, config, command)
+    }
+
+    fn start_command(lab: &Lab, node: &Node, config: &str, mut command: Command) -> Self {
         let directory = lab.directory(&node.name);
         std::fs::write(directory.join("keepalived.conf"), config)
             .expect("the lab's directory is writable");
-        let mut command = Command::new("keepalived");
         command
             .args(["--dont-fork", "--log-console", "--use-file"])
             .arg(directory.join("keepalived.conf"));

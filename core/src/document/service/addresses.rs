@@ -5,11 +5,8 @@ use std::net::IpAddr;
 
 use super::references::{Group, References};
 use crate::document::grammar::{Difference, Findings, format_list, is_link_local, nearest};
-use crate::document::vip::{EXCLUDED, VIP_ADDRESSES};
+use crate::document::vip::MAX_GROUP_ADDRESSES;
 use crate::model::{Listen, Protocol, Service, Vip};
-
-/// No valid VIP group has more addresses.
-const MAX_GROUP_ADDRESSES: usize = *VIP_ADDRESSES.end() + *EXCLUDED.end();
 
 /// Returns the addresses on which a service listens. Ignores the excess of a group that is too large, because the group
 /// has its own fault, and each of its services would repeat the work.

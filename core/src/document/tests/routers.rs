@@ -76,15 +76,56 @@ fn groups_of_a_virtual_router_need_the_same_settings() {
 }
 
 #[test]
-fn virtual_router_advertises_at_most_20_addresses() {
+fn virtual_router_advertises_at_most_255_addresses() {
     let addresses = |count: u8| {
         Some(Value::List((1..=count).map(|host| format!("192.0.2.{host}").into()).collect()))
     };
-    assert_eq!(faults_of_router("1.addresses", addresses(19)), [""; 0]);
+    assert_eq!(faults_of_router("1.addresses", addresses(254)), [""; 0]);
     assert_eq!(
-        faults_of_router("1.addresses", addresses(20)),
-        ["vips[1].addresses: the virtual router would advertise 21 addresses: expected at most 20"]
+        faults_of_router("1.addresses", addresses(255)),
+        [
+            "vips[1].addresses: the virtual router would advertise 256 addresses: expected at most 255"
+        ]
     );
+}
+
+fn numbered_addresses(prefix: &str, count: usize) -> Vec<std::net::IpAddr> {
+    (1..=count).map(|host| format!("{prefix}{host}").parse().unwrap()).collect()
+}
+
+#[test]
+fn group_advertises_what_fits_into_an_advert() {
+    let faults_of = |prefix: &str, advertised: usize, excluded: usize| {
+        let addresses =
+            [numbered_addresses(prefix, advertised), numbered_addresses("fd01::", excluded)];
+        let vip = model::Vip { excluded, ..model::Vip::new("a", "eth0", 1, addresses.concat()) };
+        let found = faults(&model::Document { vips: vec![vip], ..model::Document::default() });
+        let of_counts = found.into_iter().filter(|it| it.message.contains("addresses: expected"));
+        Vec::from_iter(of_counts.map(|it| format!("{}: {}", it.path, it.message))).concat()
+    };
+    assert_eq!(faults_of("10.0.0.", 255, 0), "");
+    assert_eq!(faults_of("10.0.0.", 250, 6), "vips[0].excluded: 6 addresses: expected 0 to 5");
+    assert_eq!(faults_of("fd00::", 89, 166), "");
+    assert_eq!(faults_of("fd00::", 90, 0), "vips[0].addresses: 90 addresses: expected 0 to 89");
+}
+
+#[test]
+fn more_than_20_advertised_addresses_need_level_11() {
+    let group = |interface: &str, prefix: &str, count: usize| {
+        let mut vip = model::Vip::new(interface, interface, 1, numbered_addresses(prefix, count));
+        vip.vrrp.interface = Some("eth0".to_owned());
+        vip
+    };
+    let needed_by = |vips: Vec<model::Vip>| {
+        let document = model::Document { vips, ..model::Document::default() };
+        let needs = crate::document::feature_level::needs(&document).into_iter();
+        Vec::from_iter(needs.filter(|it| it.path.starts_with("vips")).map(|it| it.path)).concat()
+    };
+    let large = group("eth0", "10.0.0.", 30);
+    assert_eq!(needed_by(vec![model::Vip { excluded: 10, ..large.clone() }]), "");
+    assert_eq!(needed_by(vec![large]), "vips[0].addresses");
+    let router = vec![group("eth0", "10.0.0.", 20), group("eth1", "10.0.1.", 1)];
+    assert_eq!(needed_by(router), "vips[1].addresses");
 }
 
 #[test]

@@ -187,10 +187,10 @@ impl Group {
         let is_known_conflict = self.addresses.conflicts.contains(address);
         // A holder with a lease defends the addresses that it already serves.
         let defends = self.coexist.state() == State::Active && !is_known_conflict;
-        let advertised = self.vip.advertised();
+        let representatives = self.vip.representatives();
         if defends
-            || !advertised.contains(&address)
-            || self.addresses.conflicts.record_claim(address, advertised)
+            || !representatives.contains(&address)
+            || self.addresses.conflicts.record_claim(address, representatives)
         {
             return true;
         }

@@ -137,6 +137,25 @@ fn group_stays_fully_claimed_while_its_addresses_are_added_again() {
 }
 
 #[test]
+fn large_advertised_group_probes_20_addresses_and_leaves_all_to_a_host_that_has_those() {
+    let vip = Vip { excluded: 0, ..ipv4_groups(220).remove(0) };
+    let mut director = Director::standby(Policy::Strict, vip.clone());
+    director.elect();
+    let mut probed = BTreeSet::new();
+    for _ in 0..2000 {
+        for effect in director.take_effects() {
+            if let GroupEffect::Probe(address) = effect {
+                probed.insert(address);
+                director.receive_claim(address);
+            }
+        }
+        director.run(1);
+    }
+    assert_eq!(Vec::from_iter(probed), vip.addresses[..20]);
+    assert!(!director.group().is_claimed());
+}
+
+#[test]
 fn lifetime_of_ipv6_addresses_grows_with_their_number() {
     let seconds = |count| {
         fenced_ipv6_lifetime(ipv6_groups(count).iter().chain(&ipv4_groups(3_000))).as_secs()

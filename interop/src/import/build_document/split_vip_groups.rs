@@ -17,16 +17,18 @@ pub(super) struct GroupPart {
 /// Splits `group` into parts that fit the address limits of a VIP group. As in keepalived, addresses that do not fit in
 /// an advert are left out of it. A part that would advertise nothing advertises its excluded addresses.
 pub(super) fn split_group(group: &Group) -> Vec<GroupPart> {
-    let (max_advertised, max_excluded) = (*limits::VIP_ADDRESSES.end(), *limits::EXCLUDED.end());
-    let (mut rest, excluded_addresses): (Vec<_>, Vec<_>) =
+    let (mut rest, excluded_addresses): (Vec<(IpAddr, usize)>, Vec<_>) =
         group.addresses.iter().partition(|(address, _)| !group.excluded.contains(address));
     let mut advertised_left = rest.len();
     rest.extend(excluded_addresses);
     let mut parts = Vec::new();
     while !rest.is_empty() || parts.is_empty() {
-        let advertised_len =
-            if advertised_left == 0 { rest.len() } else { advertised_left }.min(max_advertised);
-        let size = rest.len().min(advertised_len + max_excluded);
+        let wanted = if advertised_left == 0 { rest.len() } else { advertised_left };
+        let mut candidates = rest.iter().take(wanted.min(limits::MAX_GROUP_ADDRESSES));
+        let is_ipv6 = candidates.all(|(address, _)| address.is_ipv6());
+        let advertised_len = wanted.min(limits::max_advertised(is_ipv6));
+        let capacity = (advertised_len + limits::EXCLUDED.end()).min(limits::MAX_GROUP_ADDRESSES);
+        let size = rest.len().min(capacity);
         let remainder = rest.split_off(size);
         parts.push(GroupPart { addresses: rest, excluded_count: size - advertised_len });
         advertised_left = advertised_left.saturating_sub(size);
@@ -57,10 +59,11 @@ mod tests {
             // (advertised, excluded, [(addresses, excluded) of each part])
             (3,       0,         vec![(3, 0)]),
             (2,       2,         vec![(4, 2)]),
-            (25,      1,         vec![(26, 6)]),
+            (25,      1,         vec![(26, 1)]),
             (0,       4,         vec![(4, 0)]),
-            (5,       230,       vec![(205, 200), (30, 10)]),
-            (250,     0,         vec![(220, 200), (30, 10)]),
+            (5,       230,       vec![(205, 200), (30, 0)]),
+            (250,     10,        vec![(255, 5), (5, 0)]),
+            (300,     0,         vec![(255, 0), (45, 0)]),
         ];
         for (advertised, excluded, expected) in cases {
             assert_eq!(part_sizes(advertised, excluded), expected, "{advertised} and {excluded}");

@@ -52,14 +52,16 @@ fn fault_path_is_parsed_into_its_target() {
 
 #[test]
 fn too_many_addresses_are_split_into_several_vip_groups() {
-    let entries = (1..=250)
-        .map(|last| service_entry(&format!("10.0.0.{last}"), 80, 10, "10.1.0.1"))
+    let entries = (1..=285)
+        .map(|index| {
+            service_entry(&format!("10.0.{}.{}", index / 200, index % 200 + 1), 80, 10, "10.1.0.1")
+        })
         .collect();
     let (document, _, report) = assemble_entries(entries);
     assert_eq!(faults(&document), [], "{}", report.text());
     let groups: Vec<_> =
         document.vips.iter().map(|vip| (vip.addresses.len(), vip.vrrp.vrid)).collect();
-    assert_eq!(groups, [(220, 255), (30, 1)]);
+    assert_eq!(groups, [(255, 255), (30, 1)]);
     assert_eq!((document.services.len(), document.pools.len()), (2, 1));
 }
 

@@ -13,6 +13,23 @@ const MAX_EXPANSION: usize = 100_000;
 const IGNORED_COMMANDS: [&str; 11] =
     ["do", "done", "fi", "esac", ";;", "echo", "exit", "set", "case", "sleep", "modprobe"];
 
+/// How the commands of ipvsadm and of its init script start that leave the rules unchanged.
+const READING_COMMANDS: [&str; 13] = [
+    "-L",
+    "-l",
+    "-S",
+    "-Z",
+    "-v",
+    "-h",
+    "--list",
+    "--save",
+    "--zero",
+    "--version",
+    "--help",
+    "save",
+    "status",
+];
+
 type NumberedLine<'a> = (usize, &'a str);
 
 /// Returns the ipvsadm rules in a script, each with its line number. Other lines are recorded in `outcomes`.
@@ -112,7 +129,8 @@ impl ScriptExpander<'_> {
         }
         let line = without_sudo(line);
         let first_word = line.split_whitespace().next().unwrap_or_default();
-        if IGNORED_COMMANDS.contains(&first_word) || line.ends_with(')') && !line.contains(' ') {
+        let is_case_label = line.ends_with(')') && !line.contains(' ');
+        if IGNORED_COMMANDS.contains(&first_word) || is_case_label || self.only_reads_table(line) {
             return self.outcomes.set(number, Outcome::Idle, "it does not change the table");
         }
         match self.expand_variables(line).as_deref().map(without_sudo) {
@@ -136,6 +154,23 @@ impl ScriptExpander<'_> {
                 "not an ipvsadm command; commands are not run, and conditions are not evaluated",
             ),
         }
+    }
+
+    /// Whether `line` lists or saves the table, or resets its counters, and runs ipvsadm for nothing else.
+    fn only_reads_table(&self, line: &str) -> bool {
+        let (command, rest) = line.split_at(line.find(['|', '>', ';', '&']).unwrap_or(line.len()));
+        let mut further_commands = rest.split(['|', ';', '&']).skip(1);
+        let may_run_ipvsadm =
+            |command: &str| command.contains("ipvsadm") || command.trim_start().starts_with('$');
+        let Some(command) = self.expand_variables(command) else { return false };
+        let mut words = without_sudo(&command).split_whitespace().skip_while(|it| *it == "service");
+        let is_reading = match words.next().and_then(|program| program.rsplit('/').next()) {
+            Some("ipvsadm") => words
+                .next()
+                .is_none_or(|command| READING_COMMANDS.iter().any(|it| command.starts_with(it))),
+            program => program == Some("ipvsadm-save"),
+        };
+        is_reading && !further_commands.any(may_run_ipvsadm)
     }
 
     /// Substitutes variables in `text` and removes quotes. Returns `None` if that needs a real shell.

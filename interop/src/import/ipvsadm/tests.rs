@@ -169,6 +169,28 @@ fn held_group_gets_the_note_on_standbys() {
 }
 
 #[test]
+fn line_that_leaves_the_table_unchanged_is_no_loss() {
+    let has_loss = |line: &str| {
+        let script = format!("IPVS=/sbin/ipvsadm\nipvsadm -A -t 192.0.2.1:80\n{line}\n");
+        import("s.sh", &script, &sample_settings()).report.has_loss()
+    };
+    for line in [
+        "ipvsadm -L",
+        "sudo $IPVS -ln --stats | grep -c Route",
+        "ipvsadm --save -n >/etc/sysconfig/ipvsadm",
+        "ipvsadm-save -n",
+        "ipvsadm -Z",
+        "service ipvsadm save",
+    ] {
+        assert!(!has_loss(line), "{line}");
+    }
+    for line in ["ipvsadm -L && ipvsadm -D -t 192.0.2.1:80", "ipvsadm -S | $IPVS -R", "ipvsadm -R"]
+    {
+        assert!(has_loss(line), "{line}");
+    }
+}
+
+#[test]
 fn line_may_start_with_sudo() {
     let settings = ImportSettings {
         fleet: "web".into(),

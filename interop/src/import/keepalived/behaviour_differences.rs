@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::model::{CheckKind, Document, Forwarding, NoQuorum, Peers, SetName, Vip};
+use lvsmesh_core::model::{Document, Forwarding, NoQuorum, Peers, SetName, Vip};
 
-use super::address_prefixes;
 use super::interpret::DirectorConfig;
+use super::{address_prefixes, check_differences};
 use crate::agent_config::Section;
 use crate::import::behaviour_differences::{abbreviate_list, standby_remark};
 
@@ -85,14 +85,7 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
             vip.name
         ));
     }
-    if document
-        .pools
-        .iter()
-        .flat_map(|pool| &pool.checks)
-        .any(|check| check.kind == CheckKind::Https)
-    {
-        remarks.push("HTTPS checks need TLS 1.3, or 1.2 with ECDHE and AES-GCM or ChaCha20; for a server with only CBC, RSA or DHE suites use a check of kind `tcp` or `command`".to_owned());
-    }
+    remarks.extend(check_differences::remarks(document));
     let guessed_names: Vec<&String> = directors
         .iter()
         .filter(|it| it.is_name_guessed)

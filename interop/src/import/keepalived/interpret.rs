@@ -2,6 +2,7 @@
 
 mod adverts;
 mod authentication;
+mod body_regex;
 mod check;
 mod check_targets;
 mod election;

@@ -43,7 +43,7 @@ impl Context {
             Self::Smtp => &[check::CONNECTION, check::TIMING, check::SMTP],
             Self::SmtpHost => &[check::CONNECTION, check::TIMING],
             Self::Dns => &[check::CONNECTION, check::TIMING, check::DNS],
-            Self::Misc => &[check::MISC, check::UNSUPPORTED_CONNECTION, check::TIMING],
+            Self::Misc => &[check::MISC, check::TIMING],
             Self::BfdCheck => &[check::BFD],
             Self::Ping => &[check::CONNECTION, check::TIMING],
             Self::Udp => &[check::CONNECTION, check::TIMING, check::UDP],

@@ -30,16 +30,17 @@ pub fn without_comment(line: &str) -> &str {
 ///
 /// Quotes may begin and end within a word (`a"b c"d` is one word). Inside quotes, a backslash starts a C-style escape
 /// or makes the next character literal. Outside quotes, it escapes only a quote or a backslash, so `\.conf$` is
-/// unchanged.
+/// unchanged. As in keepalived, the value of `regex` is read as if it were quoted.
 pub(super) fn tokenize(line: &str) -> (Vec<Token>, bool) {
     let mut tokens = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = None;
     let mut rest = line.chars().peekable();
     while let Some(c) = rest.next() {
+        let is_regex = matches!(tokens.last(), Some(Token::Word(keyword)) if keyword == "regex");
         match (quote, c) {
             (Some(open), _) if c == open => quote = None,
-            (Some(_), '\\') => {
+            (_, '\\') if quote.is_some() || is_regex => {
                 let unescaped = parse_escape(&mut rest);
                 word.get_or_insert_default().push(unescaped);
             }
@@ -146,7 +147,8 @@ mod tests {
             ("x ab\"c d\"e f",                  "[x] [abc de] [f]"),
             ("x 'it is \"so\"' \"\"",           "[x] [it is \"so\"] []"),
             (r#"x "a\"b\\c\td\x41\102""#,       "[x] [a\"b\\c\tdAB]"),
-            (r"regex ^a\.b$",                   r"[regex] [^a\.b$]"),
+            (r"regex ^a\.b$",                   "[regex] [^a.b$]"),
+            (r"path /a\.b",                     r"[path] [/a\.b]"),
             ("path ${NOBODY}/x",                "[path] [${NOBODY}/x]"),
             ("x \"never closed",                "[x] [never closed] OPEN QUOTE"),
             ("   ",                             ""),

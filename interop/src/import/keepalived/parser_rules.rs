@@ -12,6 +12,7 @@ use super::preprocess::is_include_keyword;
 use super::syntax_tree::Node;
 use crate::import::statement_results::Outcomes;
 use correction::{Correction, mark_skipped_by_keepalived};
+pub(super) use values::parse_status_range;
 
 /// Returns the corrected trees, and the outcomes of the statements that were changed or removed.
 pub(super) fn apply(trees: &[Vec<Node>]) -> (Vec<Vec<Node>>, Outcomes) {

@@ -1,4 +1,4 @@
-//! Finds scripts that cannot work in a fleet: those that stop keepalived, and those that add or delete a VIP.
+//! Finds scripts that cannot work in a fleet: those that stop keepalived, add or delete a VIP, or edit the IPVS table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -27,6 +27,7 @@ const SHELL_KEYWORDS: [&str; 9] = ["if", "then", "elif", "else", "while", "until
 struct Effects {
     stops_keepalived: bool,
     changes_addresses: bool,
+    changes_table: bool,
     /// The first VIP that the text mentions.
     vip: Option<IpAddr>,
     /// Paths of the programs that it runs.
@@ -38,6 +39,7 @@ impl Effects {
         for line in text.lines().map(without_comment) {
             self.stops_keepalived |= stops_keepalived(line);
             self.changes_addresses |= changes_addresses(line);
+            self.changes_table |= changes_table(line);
             let words = line.split(|c: char| !c.is_ascii_hexdigit() && c != '.' && c != ':');
             let mut addresses = words.filter_map(|word| word.parse::<IpAddr>().ok());
             self.vip = self.vip.or_else(|| addresses.find(|address| vips.contains(address)));
@@ -46,7 +48,7 @@ impl Effects {
     }
 }
 
-/// Reports the commands that add or delete a VIP, and the scripts on this machine that do so or stop keepalived.
+/// Reports the commands that change a VIP or the table, and the scripts on this machine that do so or stop keepalived.
 pub(super) fn report_script_effects(
     trees: &[Vec<Node>],
     document: &Document,
@@ -99,10 +101,18 @@ impl Scripts<'_> {
                     format!("{reason}: {}", stop_replacement(node)),
                 );
             }
+            command.changes_table |= script.changes_table;
             // The address may come from an argument, a variable or another file.
             command.changes_addresses |= script.changes_addresses;
             command.vip = command.vip.or(script.vip);
             add_new_paths(&mut paths, &script.programs);
+        }
+        if command.changes_table {
+            outcomes.mark_behaviour_change(
+                node.id,
+                "the script changes the IPVS table with ipvsadm, and the agent undoes that for its services: put the \
+                 servers and weights into the document, and remove that command",
+            );
         }
         if let Some(vip) = command.vip.filter(|_| command.changes_addresses) {
             outcomes.mark_behaviour_change(
@@ -210,13 +220,32 @@ pub(super) fn stops_keepalived(line: &str) -> bool {
     names_keepalived(line) && split_words(line).any(|word| stop_words.contains(&file_name(word)))
 }
 
+/// Whether `word` is `program`, or a variable that is named after it.
+fn is_program(word: &str, program: &str) -> bool {
+    file_name(word) == program
+        || (word.starts_with('$') && word.to_ascii_lowercase().contains(program))
+}
+
+/// Whether a line adds, edits or deletes IPVS services or real servers. The command may be in a variable.
+fn changes_table(line: &str) -> bool {
+    let is_change = |command: &str| match command.strip_prefix("--") {
+        Some(name) => {
+            ["add-", "edit-", "delete-", "clear", "restore"].iter().any(|it| name.starts_with(it))
+        }
+        None => {
+            let starts = ["-A", "-E", "-D", "-C", "-R", "-a", "-e", "-d", "$"];
+            starts.iter().any(|it| command.starts_with(it))
+        }
+    };
+    let words: Vec<&str> = split_words(line).collect();
+    words.iter().any(|word| file_name(word) == "ipvsadm-restore")
+        || words.windows(2).any(|pair| is_program(pair[0], "ipvsadm") && is_change(pair[1]))
+}
+
 /// Whether a line adds or deletes an address with `ip` or `ifconfig`, either of which may be in a variable.
 fn changes_addresses(line: &str) -> bool {
     let line = line.to_ascii_lowercase();
     let words: Vec<&str> = split_words(&line).filter(|word| !word.starts_with('-')).collect();
-    let is_program = |word: &str, program: &str| {
-        file_name(word) == program || (word.starts_with('$') && word.contains(program))
-    };
     // `ip` accepts abbreviations.
     let is_ip_action = |word: &str| {
         word.starts_with('$')

@@ -1,5 +1,6 @@
 mod advert_links;
 mod check_sources;
+mod check_values;
 mod escapes;
 mod exact_tracking;
 mod failover_sets;

@@ -1,26 +1,26 @@
 //! Translates parsed virtual servers into services and pools, and global settings into fleet settings.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use lvsmesh_core::document::{faults, limits};
+use lvsmesh_core::document::limits;
 use lvsmesh_core::model::{
-    self, Document, Engine, Fleet, Forwarding, Header, HeaderValue, NewServers, OnFailure,
-    Persistence, Pool, Protocol, RealServer, Scheduler, SchedulerFlag, Service, Sorry, text,
+    self, Document, Engine, Fleet, Forwarding, NewServers, OnFailure, Persistence, Pool, Protocol,
+    RealServer, Scheduler, SchedulerFlag, Service, Sorry, text,
 };
 
 use super::interpret::{
-    Check, DirectorConfig, InheritedFlag, Listen, Netmask, RealServerConfig, VirtualServerConfig,
+    DirectorConfig, InheritedFlag, Listen, Netmask, RealServerConfig, VirtualServerConfig,
 };
 use super::source_positions::SourcePositions;
+use super::translate_checks::translate_checks;
 use crate::import::intermediate_model::Entry;
 use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
 /// keepalived's default persistence timeout (keepalived.conf(5)).
 const DEFAULT_PERSISTENCE_TIMEOUT: Duration = Duration::from_secs(360);
-const MAX_CHECKS_PER_REAL_SERVER: usize = *limits::CHECKS.end();
 
 /// Returns one entry for each address and firewall mark of a virtual server.
 pub(super) fn build_entries(server: &VirtualServerConfig, outcomes: &mut Outcomes) -> Vec<Entry> {
@@ -130,6 +130,11 @@ fn build_entry(
     let mut pool = Pool { checks, sorry: sorry_pool, ..Pool::new("", real_servers) };
     if resolve_pool_flag(&server.inhibit_on_failure, &pool, outcomes) {
         pool.on_failure = OnFailure::Drain;
+        if let Some(difference) = inhibit_difference(&service) {
+            for origin in &server.inhibit_on_failure.enabling_statement_ids {
+                outcomes.mark_behaviour_change(*origin, difference);
+            }
+        }
     }
     if resolve_pool_flag(&server.alpha, &pool, outcomes) {
         pool.new_servers = NewServers::Down;
@@ -143,6 +148,25 @@ fn build_entry(
         listen: listen_origin,
         real_servers: server.real_servers.iter().map(|config| config.statement_id).collect(),
         sorry: sorry.zip(server.sorry_server.as_ref().map(|config| config.statement_id)),
+    }
+}
+
+/// Names the clients that keepalived's `inhibit_on_failure` leaves on a failed server, and `on_failure: drain` does not.
+fn inhibit_difference(service: &Service) -> Option<&'static str> {
+    let is_persistent = !service.persistence.timeout.is_zero();
+    if service.is_udp() {
+        (is_persistent || !service.one_packet).then_some(
+            "UDP flows leave a server that fails its check: to take one out gently, use `lvsctl drain`",
+        )
+    } else if service.scheduler == Scheduler::Dh {
+        Some(
+            "with `dh`, a server that fails its check loses its connections: to take one out gently, use `lvsctl drain`",
+        )
+    } else {
+        is_persistent.then_some(
+            "persistent clients leave a server that fails its check, or is drained: to keep them there, set \
+             `expire_quiescent_template` to 0 in `fleet.ipvs.sysctls.values`",
+        )
     }
 }
 
@@ -310,109 +334,6 @@ fn resolve_pool_flag(flag: &InheritedFlag, pool: &Pool, outcomes: &mut Outcomes)
         }
     }
     !flag.enabling_statement_ids.is_empty() && !pool.checks.is_empty()
-}
-
-/// Returns the pool's health checks. A check that applies to only some real servers names them in its `only` field.
-fn translate_checks(
-    server: &VirtualServerConfig,
-    real_servers: &[RealServer],
-    outcomes: &mut Outcomes,
-) -> Vec<model::Check> {
-    let mut pool_checks: Vec<model::Check> = Vec::new();
-    let mut index_by_check: BTreeMap<model::Check, usize> = BTreeMap::new();
-    for (config, translated) in server.real_servers.iter().zip(real_servers) {
-        let has_no_port = translated.port == 0;
-        let mut server_checks: Vec<model::Check> = Vec::new();
-        for check in &config.checks {
-            let Some(translated) = translate_check(check, config, translated, outcomes) else {
-                continue;
-            };
-            if translated.kind.has_port() && translated.port.is_none() && has_no_port {
-                outcomes.mark_unsupported(
-                    check.statement_id,
-                    "a health check needs a port (connect_port): skipped",
-                );
-            } else if server_checks.contains(&translated) {
-                outcomes.set(
-                    check.statement_id,
-                    Outcome::Idle,
-                    "duplicate of another health check",
-                );
-            } else if server_checks.len() == MAX_CHECKS_PER_REAL_SERVER {
-                let reason = format!(
-                    "a real server has at most {MAX_CHECKS_PER_REAL_SERVER} health checks: skipped"
-                );
-                outcomes.mark_unsupported(check.statement_id, reason);
-            } else {
-                outcomes.mark_used([check.statement_id]);
-                server_checks.push(translated);
-            }
-        }
-        for check in server_checks {
-            let index = *index_by_check.entry(check.clone()).or_insert(pool_checks.len());
-            if index == pool_checks.len() {
-                pool_checks.push(check);
-            }
-            pool_checks[index].only.push(translated.socket_addr());
-        }
-    }
-    for check in pool_checks.iter_mut().filter(|check| check.only.len() == real_servers.len()) {
-        check.only.clear();
-    }
-    pool_checks
-}
-
-/// Translates a check, clamping its values to the document's limits. Reports it and returns `None` if it is invalid.
-fn translate_check(
-    check: &Check,
-    config: &RealServerConfig,
-    real_server: &RealServer,
-    outcomes: &mut Outcomes,
-) -> Option<model::Check> {
-    let mut settings = check.settings.clone();
-    for (keyword, duration, range) in [
-        ("delay_loop", &mut settings.interval, limits::INTERVAL),
-        ("connect_timeout", &mut settings.timeout, limits::TIMEOUT),
-        ("delay_before_retry", &mut settings.delay_before_retry, limits::RETRY_DELAY),
-    ] {
-        let clamped = (*duration).clamp(*range.start(), *range.end());
-        if clamped != *duration {
-            let [original, clamped] = [*duration, clamped].map(text::duration);
-            outcomes.mark_changed(
-                check.statement_id,
-                format!("{keyword} {original} was changed to {clamped}"),
-            );
-        }
-        *duration = clamped;
-    }
-    let max_retries = u32::try_from(*limits::RETRIES.end()).unwrap_or(u32::MAX);
-    if settings.retries > max_retries {
-        outcomes.mark_changed(
-            check.statement_id,
-            format!("retry {} was limited to {max_retries}", settings.retries),
-        );
-        settings.retries = max_retries;
-    }
-    // A check defaults to the real server's configured port, which may differ from the port that packets reach.
-    let port = settings.port.or(config.port).filter(|port| *port != real_server.port);
-    settings.port = port.filter(|_| settings.kind.has_port());
-    // keepalived sends `virtualhost` as the Host header without a port.
-    let default_port = if settings.kind.is_encrypted() { 443 } else { 80 };
-    if let (Some(host), Some(page)) = (&settings.host, &mut settings.page)
-        && settings.port.unwrap_or(real_server.port) != default_port
-    {
-        page.headers
-            .push(Header { name: "Host".to_owned(), value: HeaderValue::Text(host.clone()) });
-    }
-    let pool = Pool { checks: vec![settings.clone()], ..Pool::new("", vec![]) };
-    let faults = faults(&Document { pools: vec![pool], ..Document::default() });
-    let check_fault =
-        faults.iter().find_map(|it| Some((it.path.strip_prefix("pools[0].check.")?, it)));
-    if let Some((key, fault)) = check_fault {
-        outcomes.mark_invalid(check.statement_id, format!("skipped: `{key}`: {}", fault.message));
-        return None;
-    }
-    Some(settings)
 }
 
 /// Merges the directors' IPVS timeouts, mail settings and sync daemon into the fleet settings. The first file wins.

@@ -15,6 +15,9 @@ use crate::import::statement_results::Outcomes;
 const STANDARD_GROUPS: [(&str, &str); 2] =
     [("vrrp_mcast_group4", "224.0.0.18"), ("vrrp_mcast_group6", "ff02::12")];
 
+/// Number of addresses that keepalived advertises with the smallest MTU of an IPv6 link, 1280.
+const IPV6_ADDRESSES_AT_MIN_MTU: usize = 76;
+
 pub(super) fn report_differences(
     nodes: &[Node],
     instances: &[VrrpInstance],
@@ -74,11 +77,13 @@ fn report_addresses(instance: &VrrpInstance, outcomes: &mut Outcomes) {
         );
         report_obstacle(*statement_id, &cause, outcomes);
     }
-    let max = *limits::VIP_ADDRESSES.end();
-    if addresses.iter().filter(|it| !it.is_excluded).count() > max {
-        let cause = format!(
-            "{name}: keepalived 2.2.7 rejects the fleet's adverts, which list only {max} addresses"
+    let advertised_count = addresses.iter().filter(|it| !it.is_excluded).count();
+    if instance.is_ipv6() && advertised_count > IPV6_ADDRESSES_AT_MIN_MTU {
+        let max = limits::max_advertised(true);
+        let note = format!(
+            "adverts list up to {max} addresses, as keepalived's do with an MTU of 1500; with another MTU it may \
+             reject them, and `vip take` then fails"
         );
-        report_obstacle(*statement_id, &cause, outcomes);
+        outcomes.mark_changed(*statement_id, note);
     }
 }

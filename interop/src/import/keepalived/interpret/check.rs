@@ -7,7 +7,7 @@ use lvsmesh_core::document::limits;
 use lvsmesh_core::model::{self, CheckKind, Exchange, Lookup, RecordType};
 
 use super::check_targets::{report_connect_addresses, split_hosts};
-use super::http_check::parse_http_checks;
+use super::http_check::{InheritedHosts, parse_http_checks};
 use super::track::{self, TopLevelBlocks};
 use super::{script, value};
 use crate::agent_config::Entry;
@@ -112,12 +112,11 @@ impl Timing {
     }
 }
 
-/// Parses the checks of a real server, all of which must pass. `inherited` and `host` are the timing and the
-/// `virtualhost` of the enclosing real server and virtual server.
+/// Parses the checks of a real server, all of which must pass. `inherited` is the timing of the enclosing blocks.
 pub(super) fn parse_checks(
     real_server: &Node,
     inherited: Timing,
-    host: Option<&str>,
+    hosts: InheritedHosts<'_>,
     outcomes: &mut Outcomes,
 ) -> Vec<Check> {
     let mut checks = Vec::new();
@@ -168,7 +167,7 @@ pub(super) fn parse_checks(
             "MISC_CHECK" => {
                 script.iter().map(|_| parse_misc_check(block, &checks, outcomes)).collect()
             }
-            _ => parse_checker_block(block, host, outcomes),
+            _ => parse_checker_block(block, hosts, outcomes),
         };
         checks.extend(parsed.into_iter().map(build_check));
     }
@@ -178,9 +177,8 @@ pub(super) fn parse_checks(
 /// Parses the `bindto` of a checker block. Returns its address and statement ID.
 fn parse_source_address(block: &Node, outcomes: &mut Outcomes) -> Option<(IpAddr, usize)> {
     let mut source = None;
-    let statements = block.children.iter().filter(|node| {
-        matches!(node.keyword(), "bindto" | "bind_to") && block.keyword() != "MISC_CHECK"
-    });
+    let statements =
+        block.children.iter().filter(|node| matches!(node.keyword(), "bindto" | "bind_to"));
     for node in statements {
         let text = node.value(1).unwrap_or_default();
         match text.parse::<IpAddr>() {
@@ -207,12 +205,12 @@ fn parse_source_address(block: &Node, outcomes: &mut Outcomes) -> Option<(IpAddr
 /// Parses the protocol-specific settings of a checker block. Returns each resulting check with its statement ID.
 fn parse_checker_block(
     block: &Node,
-    host: Option<&str>,
+    hosts: InheritedHosts<'_>,
     outcomes: &mut Outcomes,
 ) -> Vec<(model::Check, usize)> {
     let settings = match block.keyword() {
-        "HTTP_GET" => return parse_http_checks(CheckKind::Http, block, host, outcomes),
-        "SSL_GET" => return parse_http_checks(CheckKind::Https, block, host, outcomes),
+        "HTTP_GET" => return parse_http_checks(CheckKind::Http, block, hosts, outcomes),
+        "SSL_GET" => return parse_http_checks(CheckKind::Https, block, hosts, outcomes),
         "SMTP_CHECK" => {
             let helo_node = block.child("helo_name");
             let helo = helo_node.and_then(|node| node.value(1)).map(str::to_owned);

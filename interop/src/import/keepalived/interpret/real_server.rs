@@ -6,6 +6,7 @@ use lvsmesh_core::model::Forwarding;
 
 use super::check::{Check, Timing, parse_checks};
 use super::forwarding::parse_forwarding;
+use super::http_check::InheritedHosts;
 use super::value::{self, parse_port};
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::report::Outcome;
@@ -74,8 +75,9 @@ pub(super) fn parse_real_server(
     }
     let timing = timing.inherit_from(inherited);
     let virtualhost = block.child("virtualhost");
-    let host = virtualhost.and_then(|node| node.value(1)).or(host);
-    config.checks = parse_checks(block, timing, host, outcomes);
+    let real_server = virtualhost.and_then(|node| node.value(1));
+    let hosts = InheritedHosts { virtual_server: host, real_server };
+    config.checks = parse_checks(block, timing, hosts, outcomes);
     if let Some(virtualhost) = virtualhost.filter(|_| config.has_no_http_check()) {
         outcomes.set(virtualhost.id, Outcome::Idle, UNUSED_VIRTUALHOST_NOTE);
     }

@@ -72,7 +72,8 @@ impl VrrpInstance {
         let advertised = self.addresses.iter().filter(|it| !it.is_excluded).count();
         self.addresses.iter().any(|it| it.interface.is_some())
             && !self.vrrp.virtual_mac
-            && limits::VIP_ADDRESSES.contains(&(advertised + self.excluded_only_interfaces().len()))
+            && advertised + self.excluded_only_interfaces().len()
+                <= limits::max_advertised(self.is_ipv6())
     }
 
     /// Returns the name and statement ID of the instance's sync group, or its own if it is in none.

@@ -2,7 +2,8 @@
 
 use super::definition::{Context, Keyword, changed, imported, not_needed, unsupported};
 
-const UNSUPPORTED_CHECK_NOTE: &str = "belongs to a health check that lvsmesh does not have";
+const BFD_NOTE: &str = "there is no BFD check";
+const CERTIFICATE_NOTE: &str = "health checks send no client certificate";
 const TLS_COMPLIANT_NOTE: &str = "a connection that closes early counts as a failure";
 const SCRIPT_NOTE: &str =
     "the script goes in `checks.script` in `agent.toml`; the document refers to it by name";
@@ -29,16 +30,6 @@ pub(super) const TIMING: &[Keyword] = &[
     not_needed("log_all_failures", "`lvsctl status` shows why a real server is down"),
 ];
 
-/// Connection options in `MISC_CHECK`, where they cannot be imported.
-pub(super) const UNSUPPORTED_CONNECTION: &[Keyword] = &[
-    unsupported("connect_ip", UNSUPPORTED_CHECK_NOTE),
-    unsupported("connect_port", UNSUPPORTED_CHECK_NOTE),
-    unsupported("bindto", UNSUPPORTED_CHECK_NOTE),
-    unsupported("bind_if", UNSUPPORTED_CHECK_NOTE),
-    unsupported("bind_port", UNSUPPORTED_CHECK_NOTE),
-    unsupported("fwmark", UNSUPPORTED_CHECK_NOTE),
-];
-
 pub(super) const HTTP: &[Keyword] = &[
     imported("url", "`pools[].check`").with_block(Context::Url),
     imported("nb_get_retry", "`pools[].check.retries`"),
@@ -47,8 +38,8 @@ pub(super) const HTTP: &[Keyword] = &[
         "fast_recovery",
         "a real server already recovers after one successful check (`pools[].check.rise` is 1)",
     ),
-    imported("virtualhost", "`pools[].check.host`"),
-    not_needed("enable_sni", "SNI is always sent"),
+    imported("virtualhost", "`pools[].check.host`, or a `Host` header"),
+    imported("enable_sni", "`pools[].check.host`"),
     imported("sni_name", "`pools[].check.host`").newer_versions_only(),
     not_needed("tls_compliant", TLS_COMPLIANT_NOTE).newer_versions_only(),
 ];
@@ -57,10 +48,10 @@ pub(super) const URL: &[Keyword] = &[
     imported("path", "`pools[].check.path`"),
     imported("digest", "`pools[].check.digest`"),
     imported("status_code", "`pools[].check.status`"),
-    imported("virtualhost", "`pools[].check.host`"),
+    imported("virtualhost", "`pools[].check.host`, or a `Host` header"),
     imported("regex", "`pools[].check.body`"),
     unsupported("regex_no_match", "negated matches are not supported: `check.body` must match"),
-    unsupported("regex_options", "put the options into the regular expression, such as `(?i)`"),
+    imported("regex_options", "flags in `pools[].check.body`, such as `(?i)`"),
     not_needed("regex_stack", "the regular expression engine needs no stack setting"),
     unsupported("regex_min_offset", "the whole body is searched"),
     unsupported("regex_max_offset", "the whole body is searched"),
@@ -86,8 +77,7 @@ pub(super) const MISC: &[Keyword] = &[
     imported("user", "`checks.script.NAME.user`"),
 ];
 
-pub(super) const BFD: &[Keyword] =
-    &[unsupported("name", UNSUPPORTED_CHECK_NOTE), unsupported("alpha", UNSUPPORTED_CHECK_NOTE)];
+pub(super) const BFD: &[Keyword] = &[unsupported("name", BFD_NOTE), unsupported("alpha", BFD_NOTE)];
 
 pub(super) const UDP: &[Keyword] = &[
     imported("payload", "`pools[].check.payload`"),
@@ -106,8 +96,8 @@ pub(super) const FILE: &[Keyword] = &[
 ];
 
 pub(super) const SSL: &[Keyword] = &[
-    unsupported("password", UNSUPPORTED_CHECK_NOTE),
-    unsupported("ca", UNSUPPORTED_CHECK_NOTE),
-    unsupported("certificate", UNSUPPORTED_CHECK_NOTE),
-    unsupported("key", UNSUPPORTED_CHECK_NOTE),
+    unsupported("password", CERTIFICATE_NOTE),
+    unsupported("ca", "imported checks verify no certificate"),
+    unsupported("certificate", CERTIFICATE_NOTE),
+    unsupported("key", CERTIFICATE_NOTE),
 ];

@@ -110,7 +110,7 @@ pub(super) const GLOBAL_DEFS: &[Keyword] = &[
     imported("lvs_notify_fifo", FIFO_NOTE),
     unsupported("lvs_notify_fifo_script", FIFO_SCRIPT_NOTE),
     not_needed("fifo_write_vrrp_states_on_reload", FIFO_NOTE),
-    not_needed("vrrp_notify_priority_changes", FIFO_NOTE),
+    changed("vrrp_notify_priority_changes", "a FIFO gets no line if only the priority changes"),
     unsupported("snmp_socket", SNMP_NOTE),
     unsupported("enable_snmp_keepalived", SNMP_NOTE),
     unsupported("enable_snmp_vrrp", SNMP_NOTE),

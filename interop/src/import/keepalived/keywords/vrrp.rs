@@ -149,10 +149,7 @@ pub(super) const NOTIFY: &[Keyword] = &[
     imported("notify_deleted", SCRIPTS_NOTE),
     imported("notify", SCRIPTS_NOTE),
     unsupported("notify_master_rx_lower_pri", "use notify_master, which runs again after a split"),
-    not_needed(
-        "notify_priority_changes",
-        "the VRRP priority is the same for the whole fleet, and does not change",
-    ),
+    changed("notify_priority_changes", "a FIFO gets no line if only the priority changes"),
     changed("smtp_alert", ALERTS_NOTE),
 ];
 

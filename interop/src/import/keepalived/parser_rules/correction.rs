@@ -29,6 +29,13 @@ impl Correction {
         Self { words: Some(words), note: note.to_owned(), depends_on_version: false }
     }
 
+    /// Keeps only the values that are valid, and skips a statement that has none.
+    pub(super) fn retain_values(node: &Node, is_valid: fn(&str) -> bool, note: String) -> Self {
+        let values = node.words[1..].iter().filter(|word| is_valid(word));
+        let words: Vec<String> = node.words[..1].iter().chain(values).cloned().collect();
+        Self { words: (words.len() > 1).then_some(words), note, depends_on_version: false }
+    }
+
     /// Makes the correction fail the import, because the director's keepalived may not have made it.
     pub(super) fn depending_on_version(self) -> Self {
         let note = self.note + "; versions other than 2.2.7 may differ";

@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use lvsmesh_core::model::Statuses;
+
 use super::correction::Correction;
 use crate::import::keepalived::keywords::Context;
 use crate::import::keepalived::syntax_tree::Node;
@@ -25,7 +27,7 @@ const LENIENT_INTEGERS: [&str; 10] = [
 ];
 
 pub(super) fn find_correction(node: &Node, context: Context) -> Option<Correction> {
-    let value = node.value(1)?;
+    let Some(value) = node.value(1) else { return skip_empty_http_check(node) };
     let number = value.parse::<f64>().ok();
     let is_zero = number == Some(0.0);
     let is_outside = |range: RangeInclusive<f64>| number.is_some_and(|it| !range.contains(&it));
@@ -53,6 +55,11 @@ pub(super) fn find_correction(node: &Node, context: Context) -> Option<Correctio
         "preempt_delay" => skip_if(is_outside(0.0..=1000.0), "0 to 1000"),
         "version" | "vrrp_version" => skip_if(is_outside(2.0..=3.0), "2 or 3"),
         "auth_type" => skip_if(!["PASS", "AH"].contains(&value), "PASS or AH"),
+        "digest" => skip_if(
+            value.len() != 32 || !value.chars().all(|c| c.is_ascii_hexdigit()),
+            "32 hexadecimal digits",
+        ),
+        "status_code" => skip_invalid_statuses(node),
         "strict_mode" => {
             skip_if(!["on", "off", "yes", "no", "true", "false"].contains(&value), "on or off")
         }
@@ -80,6 +87,32 @@ pub(super) fn find_correction(node: &Node, context: Context) -> Option<Correctio
         }
         _ => None,
     }
+}
+
+fn skip_empty_http_check(node: &Node) -> Option<Correction> {
+    let lacks_path = |url: &Node| url.has_block && url.child("path").is_none();
+    let mut urls = node.children.iter().filter(|it| it.keyword() == "url");
+    let is_empty = match node.keyword() {
+        "url" => lacks_path(node),
+        "HTTP_GET" | "SSL_GET" => urls.all(lacks_path),
+        _ => false,
+    };
+    is_empty.then(|| Correction::skip("it has no `path` to ask for, so keepalived skips it too"))
+}
+
+/// Parses a word of `status_code`, such as `200` or `200-299`.
+pub(in crate::import::keepalived) fn parse_status_range(word: &str) -> Option<Statuses> {
+    let (first, last) = word.split_once('-').unwrap_or((word, word));
+    let range = Statuses { first: first.parse().ok()?, last: last.parse().ok()? };
+    (100 <= range.first && range.first <= range.last && range.last <= 599).then_some(range)
+}
+
+fn skip_invalid_statuses(node: &Node) -> Option<Correction> {
+    let invalid = node.words[1..].iter().find(|word| parse_status_range(word).is_none())?;
+    let note = format!(
+        "invalid status `{invalid}`: expected a value such as `200` or `200-299`; keepalived skips it too"
+    );
+    Some(Correction::retain_values(node, |word| parse_status_range(word).is_some(), note))
 }
 
 /// Corrects `NAME weight N` in a tracking list.

@@ -36,13 +36,25 @@ fn advert_link_is_mapped_to_each_directors_name() {
 
 #[test]
 fn virtual_mac_or_too_many_addresses_leave_the_adverts_on_each_link() {
-    let many = String::from_iter((2..=20).map(|host| format!("\n10.0.0.{host}")));
+    let many = String::from_iter((1..=254).map(|host| format!("\n10.0.1.{host}")));
     for file in
         [router_conf(1, TWO_LINKS, "use_vmac"), router_conf(1, &format!("{TWO_LINKS}{many}"), "")]
     {
         let imported = import_conf(&file);
         assert!(imported.document.vips.iter().all(|vip| vip.vrrp.interface.is_none()));
         assert_difference(&imported, Some("the fleet advertises on eth1"));
+    }
+}
+
+#[test]
+fn group_advertises_as_many_addresses_as_keepalived() {
+    for (prefix, count, advertised) in [("10.0.0.", 30, 30), ("fd00::", 100, 89)] {
+        let addresses = String::from_iter((1..=count).map(|host| format!("{prefix}{host}\n")));
+        let imported = import_conf(&router_conf(1, &addresses, ""));
+        assert_eq!(links(&imported), [("eth0", None, advertised)]);
+        assert_eq!(imported.document.vips[0].addresses.len(), count);
+        assert_eq!(imported.report.text().contains("MTU"), count > advertised);
+        assert_difference(&imported, None);
     }
 }
 

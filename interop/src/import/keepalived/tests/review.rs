@@ -237,7 +237,7 @@ fn http_and_ssl_get_checks_are_imported_with_url_options() {
         (imported.document.pools[0].checks.clone(), imported.report)
     };
     let (mut checks, report) = import_check(
-        "  SSL_GET {\n   virtualhost other.example\n   url {\n    path /up?x=1\n    status_code 200 301-302\n    \
+        "  SSL_GET {\n   enable_sni\n   virtualhost other.example\n   url {\n    path /up?x=1\n    status_code 200 301-302\n    \
          virtualhost www.example\n    digest 9B3A0C85A887A256D6939DA88AABD8CD\n    regex \"all (is )?well\"\n   }\n   nb_get_retry 4\n  }\n",
     );
     assert!(!report.has_loss(), "{}", report.text());
@@ -251,7 +251,7 @@ fn http_and_ssl_get_checks_are_imported_with_url_options() {
     assert_eq!(page.body.as_deref(), Some("all (is )?well"));
 
     let (checks, report) = import_check(
-        "  HTTP_GET {\n   url {\n    regex down\n    regex_no_match\n   }\n   url {\n    path /two\n   }\n  }\n",
+        "  HTTP_GET {\n   url {\n    path /\n    regex down\n    regex_no_match\n   }\n   url {\n    path /two\n   }\n  }\n",
     );
     let second_page = HttpCheck { path: "/two".into(), ..HttpCheck::default() };
     let pages: Vec<_> = checks.into_iter().map(|check| (check.kind, check.page)).collect();
