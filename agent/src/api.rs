@@ -29,6 +29,7 @@ pub(crate) use changes::pending_change::ChangeHandles;
 use server::control_service::ControlService;
 use server::grpc_health::HealthService;
 pub(crate) use server::handler_state::Handles;
+use server::http1_callers::LimitHttp1;
 use server::large_requests::LimitLargeRequests;
 use server::peer_service::PeerService;
 pub(crate) use traffic::push_pool_members::PoolSync;
@@ -147,7 +148,7 @@ impl Api {
                 .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
                 .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
                 .layer(tower::layer::layer_fn(move |inner| {
-                    authorization.wrap_service(peers.clone(), inner)
+                    LimitHttp1(authorization.wrap_service(peers.clone(), inner))
                 }))
                 .add_routes(
                     Routes::default().into_axum_router().merge(prometheus_routes.clone()).into(),
@@ -179,6 +180,7 @@ impl Api {
                     .serve_with_incoming_shutdown(incoming, shutdown.cancelled())
                     .await;
             };
+            let http1_server = server(builder().accept_http1(true), authorization.clone());
             let anonymous_server =
                 server(server::anonymous_callers::server_builder(), authorization).add_service(
                     peer_with_limit(server::anonymous_callers::MAX_REQUEST_LEN.into()),
@@ -189,11 +191,15 @@ impl Api {
                 });
             let incoming = incoming.inspect_ok(|connection| record_operator(&handles, connection));
             let (certified, anonymous) = server::anonymous_callers::split(incoming);
+            let (http2, http1) = server::http1_callers::split(certified);
+            let serve_http1 =
+                http1_server.serve_with_incoming_shutdown(http1, shutdown.cancelled());
             let serve_anonymous =
                 anonymous_server.serve_with_incoming_shutdown(anonymous, shutdown.cancelled());
-            // A shutdown does not wait for anonymous callers.
+            // A shutdown does not wait for anonymous callers or HTTP/1.1 scrapes.
             tokio::select! {
-                result = main_server.serve_with_incoming_shutdown(certified, shutdown.cancelled()) => result,
+                result = main_server.serve_with_incoming_shutdown(http2, shutdown.cancelled()) => result,
+                Err(error) = serve_http1 => Err(error),
                 Err(error) = serve_anonymous => Err(error),
             }
         };

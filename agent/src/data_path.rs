@@ -3,6 +3,7 @@
 //! The inputs are the director's connection table, probes that another director sends through it, and reports from the
 //! real servers' agents. The outputs are faults for the verdict and the results of `lvsctl probe`.
 
+mod connection_limits;
 mod on_demand;
 mod probes;
 mod sample;
@@ -38,6 +39,7 @@ pub(crate) struct DataPath {
     pub(crate) fleet: FleetHandle,
     pub(crate) observer: Observer,
     pub(crate) path_faults: watch::Sender<BTreeMap<String, Fault>>,
+    pub(crate) full_services: watch::Sender<BTreeSet<String>>,
     pub(crate) probe_templates: watch::Sender<ProbeTemplates>,
     pub(crate) interfaces: Interfaces,
     pub(crate) monitor_state: Arc<Mutex<MonitorState>>,
@@ -84,7 +86,8 @@ impl MonitorState {
 
 impl DataPath {
     pub(crate) async fn run(self, shutdown: CancellationToken) {
-        shutdown.run_until_cancelled(self.monitor_loop()).await;
+        let work = async { tokio::join!(self.monitor_loop(), self.watch_connection_limits()) };
+        shutdown.run_until_cancelled(work).await;
     }
 
     async fn monitor_loop(&self) {
@@ -114,10 +117,9 @@ impl DataPath {
         }
     }
 
-    /// Updates the monitor's listeners. The routed groups of a drained director are not probed, because probes would
-    /// keep it from becoming idle.
-    fn update_listeners(&self, monitor_state: &mut MonitorState) {
-        let state = self.fleet.serving.state();
+    /// Returns the VIP groups that this director forwards, and whether each is probed. The routed groups of a drained
+    /// director are not, because probes would keep it from becoming idle.
+    fn forwarded_groups(&self, state: &State) -> BTreeMap<String, bool> {
         let drained = state.routes().drains.contains_key(&self.fleet.identity.name);
         let mut groups: BTreeMap<String, bool> = self
             .fleet
@@ -132,6 +134,12 @@ impl DataPath {
                 groups.insert(name.clone(), !drained);
             }
         }
+        groups
+    }
+
+    fn update_listeners(&self, monitor_state: &mut MonitorState) {
+        let state = self.fleet.serving.state();
+        let groups = self.forwarded_groups(&state);
         if monitor_state.last_inputs.as_ref().is_none_or(|(old_state, old_groups)| {
             !Arc::ptr_eq(old_state, &state) || *old_groups != groups
         }) {

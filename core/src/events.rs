@@ -7,7 +7,7 @@ mod integration_failures;
 mod leader_observation;
 mod node_monitor;
 mod operator_messages;
-mod outage_starts;
+mod outages;
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub use integration_failures::FailureTracker;
 pub use leader_observation::{Fact, MonitoredComponent};
 pub use node_monitor::{ClusterSample, Leadership, NodeMonitor};
 pub use operator_messages::{ROLLBACK_REQUESTED, redact_operator_message};
-pub use outage_starts::OutageStarts;
+pub use outages::{Outage, Outages, Sighting};
 
 use crate::document::secrets::redact_urls;
 use crate::model::SetName;

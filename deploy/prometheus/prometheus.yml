@@ -1,5 +1,6 @@
 # Finds all agents of a fleet and scrapes them over TLS. Paths are relative to this file.
 # Create the certificate with `lvsctl operator create prometheus --role viewer --for 366d --pem lvsmesh`.
+# For VictoriaMetrics, delete `global` and `rule_files`.
 global:
   evaluation_interval: 15s
 rule_files: [alerts.yml]

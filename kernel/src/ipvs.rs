@@ -182,7 +182,16 @@ impl Ipvs {
     ///
     /// As [`list`](Self::list).
     pub async fn read(&mut self, keys: &BTreeSet<ServiceKey>) -> Result<Table, KernelError> {
-        let mut table = Table::new();
+        Ok(self.list_only(keys).await?.table)
+    }
+
+    /// Like [`read`](Self::read), with the counters and statistics.
+    ///
+    /// # Errors
+    ///
+    /// As [`list`](Self::list).
+    pub async fn list_only(&mut self, keys: &BTreeSet<ServiceKey>) -> Result<Listing, KernelError> {
+        let mut listing = Listing::default();
         for &key in keys {
             let request = self.build_request(Command::GetService, codec::encode_service(key, None));
             let object = ServiceLabel(key).to_string();
@@ -196,10 +205,12 @@ impl Ipvs {
                 .map_err(|malformed| to_kernel_error("read", &object, malformed.into()))?
                 .flatten()
             {
-                Some((_, spec, _)) => {
-                    let mut unused_counters = Listing::default();
-                    let destinations = self.list_destinations(key, &mut unused_counters).await?;
-                    table.insert(key, VirtualService { spec, destinations, resting: [].into() });
+                Some((_, spec, statistics)) => {
+                    listing.services.insert(key, statistics);
+                    let destinations = self.list_destinations(key, &mut listing).await?;
+                    listing
+                        .table
+                        .insert(key, VirtualService { spec, destinations, resting: [].into() });
                 }
                 None => {
                     let detail = Failure::Malformed("the response contains no service".into());
@@ -207,7 +218,7 @@ impl Ipvs {
                 }
             }
         }
-        Ok(table)
+        Ok(listing)
     }
 
     /// Lists a service's destination addresses in the kernel's iteration order, newest first. The list is empty if

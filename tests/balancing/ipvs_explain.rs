@@ -1,10 +1,12 @@
 //! `lvsctl explain` traces a real server's weight down to each director's kernel, and overrides reach those kernels.
 
+use std::io::ErrorKind;
+use std::net::TcpStream;
 use std::time::Duration;
 
-use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
-use lvsmesh_tests::reference::ReferenceDeployment;
-use lvsmesh_tests::timing::poll_until;
+use lvsmesh_tests::document::{Document, LVS_1, LVS_2, RS_1};
+use lvsmesh_tests::reference::{HTTP_SERVICE, ReferenceDeployment, http_timeout};
+use lvsmesh_tests::timing::{eventually, poll_until};
 
 #[test]
 fn explain_shows_each_directors_ipvs_weight_before_and_after_an_override() {
@@ -45,6 +47,41 @@ fn explain_shows_each_directors_ipvs_weight_before_and_after_an_override() {
     let _cleared = ctl.run(&["override", RS_1.0, "--clear"]).expect_success();
     wait_for_explain_output("document and checks count", &["with weight 3", "lvs-1   weight 3"]);
     assert_eq!(ctl.run(&["explain", "wbe"]).code, 4);
+}
+
+#[test]
+fn status_and_explain_say_so_for_as_long_as_every_server_is_at_its_connection_limit() {
+    let deployment = ReferenceDeployment::start();
+    let (fleet, timeout) = (&deployment.fleet, Duration::from_secs(60));
+    let apply_limit = |limit: u32| {
+        let server = format!("{{ address: {}, port: 80, upper_threshold: {limit} }}", RS_1.1);
+        let pools_and_services = format!(
+            "pools: [{{ name: web, real_servers: [{server}] }}]\n\
+             services: [{{ name: web, vip: web, port: 80, pool: web, probe: false }}]\n"
+        );
+        fleet.apply(&Document { pools_and_services, ..Document::vip_only() });
+    };
+    let connect = || {
+        let connect = || TcpStream::connect_timeout(&HTTP_SERVICE, http_timeout());
+        fleet.client().namespace.run_inside(connect)
+    };
+    let output = |arguments: &[&str]| fleet.ctl.run(arguments).out;
+    let is_reported =
+        || output(&["status"]).contains("every real server is at its connection limit");
+    apply_limit(4);
+    let _first = eventually("a client is served", timeout, || connect().ok());
+    assert!(!is_reported());
+
+    let others: Vec<_> = (0..4).map(|_| connect().map_err(|error| error.kind())).collect();
+    assert_eq!(others[3].as_ref().err(), Some(&ErrorKind::ConnectionRefused));
+    eventually("the status names the limit", timeout, || is_reported().then_some(()));
+    let explanation = output(&["explain", "web"]);
+    let expected = "no new connections, open ones continue; blocked by: limit";
+    assert!(explanation.contains(expected), "{explanation}");
+
+    apply_limit(100);
+    eventually("the warning ends", timeout, || (!is_reported()).then_some(()));
+    assert_eq!(deployment.fetch_many(1), [RS_1.0]);
 }
 
 /// Waits until the holder's metrics include the ten page requests.

@@ -3,8 +3,10 @@
 mod bundle;
 mod doctor;
 mod failovers;
+mod http1_scrapes;
 mod incident;
 mod otel_variables;
+mod outages;
 mod record;
 mod snmp;
 mod stalls;

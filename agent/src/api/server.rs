@@ -4,6 +4,7 @@ pub(crate) mod anonymous_callers;
 pub(crate) mod control_service;
 pub(crate) mod grpc_health;
 pub(crate) mod handler_state;
+pub(crate) mod http1_callers;
 pub(crate) mod large_requests;
 pub(crate) mod peer_service;
 pub(crate) mod reflection;

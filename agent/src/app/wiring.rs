@@ -118,6 +118,7 @@ impl<'a> Wiring<'a> {
                 fleet: fleet.clone(),
                 observer: local_node.observer.clone(),
                 path_faults: observer_senders.own_path_faults.clone(),
+                full_services: observer_senders.full_services.clone(),
                 probe_templates: observer_senders.probe_templates.clone(),
                 interfaces: config.interfaces.clone(),
                 monitor_state: Arc::default(),
@@ -581,6 +582,7 @@ impl<'a> Wiring<'a> {
             registry_failures: self.local_node.registry_failures.clone(),
             observer: observer.clone(),
             other_path_faults: self.observer_senders.other_path_faults.clone(),
+            outages: self.observer_senders.outages.clone(),
         };
         spawn.spawn_task(
             "event monitor",

@@ -5,6 +5,7 @@
 //! replicated state lacks. [`lvsmesh_core::events::NodeMonitor`] decides when a node counts as unreachable.
 
 mod named_sets;
+mod outages;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lvsmesh_core::command::{Command, SourceStatus};
 use lvsmesh_core::events::{
-    ClusterSample, Fact, FailureTracker, Leadership, MonitoredComponent, NodeMonitor, OutageStarts,
+    ClusterSample, Fact, FailureTracker, Leadership, MonitoredComponent, NodeMonitor, Outages,
 };
 use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
 use lvsmesh_core::failover::{FleetView, Hold};
@@ -49,37 +50,21 @@ pub(crate) struct EventMonitor {
     pub(crate) registry_failures: DeliveryFailures,
     pub(crate) observer: Observer,
     pub(crate) other_path_faults: watch::Sender<BTreeMap<String, Fault>>,
+    pub(crate) outages: watch::Sender<Outages>,
 }
 
 /// Runs until `shutdown` is cancelled.
 pub(crate) async fn run(monitor: EventMonitor, shutdown: CancellationToken) {
-    let outage_starts = watch::Sender::new(OutageStarts::default());
     tokio::select! {
         biased;
         () = shutdown.cancelled() => {}
         () = monitor.fleet.send_handover_notices() => {}
-        () = watch_holders(&monitor, &outage_starts) => {}
-        () = run_event_recorder(&monitor, outage_starts.subscribe()) => {}
+        () = outages::watch_holders(&monitor) => {}
+        () = run_event_recorder(&monitor) => {}
     }
 }
 
-/// Follows every change of the holders, because the recorder samples too rarely to see a short tenure.
-async fn watch_holders(monitor: &EventMonitor, outage_starts: &watch::Sender<OutageStarts>) {
-    let mut tenure = monitor.fleet.lease.tenure.clone();
-    let mut reports = monitor.observer.failover_state.clone();
-    loop {
-        let is_holder = matches!(*tenure.borrow_and_update(), Tenure::Holding { .. });
-        let is_held = held_sets(monitor, is_holder);
-        outage_starts.send_modify(|starts| starts.record(unix_ms(), &is_held));
-        tokio::select! {
-            Ok(()) = tenure.changed() => {}
-            Ok(()) = reports.changed() => {}
-            else => return,
-        }
-    }
-}
-
-async fn run_event_recorder(monitor: &EventMonitor, outage_starts: watch::Receiver<OutageStarts>) {
+async fn run_event_recorder(monitor: &EventMonitor) {
     let mut node_monitor =
         NodeMonitor::new(monitor.fleet.identity.id, monitor.fleet.timeouts.leader);
     let mut tenure = monitor.fleet.lease.tenure.clone();
@@ -112,10 +97,14 @@ async fn run_event_recorder(monitor: &EventMonitor, outage_starts: watch::Receiv
             nodes: &status.voters.union(&status.learners).copied().collect(),
             heard: &status.heard,
         });
-        record_facts(&monitor.fleet, with_outage_starts(facts, &outage_starts)).await;
+        outages::observe(monitor, is_holder);
+        if is_holder {
+            outages::record_own_end(monitor).await;
+        }
+        record_facts(&monitor.fleet, outages::with_times(monitor, facts)).await;
         let set_facts = named_sets::holder_facts(monitor, &mut node_monitor, leads);
         let holds_named_set = !set_facts.is_empty() && leads != Leadership::Own;
-        record_facts(&monitor.fleet, with_outage_starts(set_facts, &outage_starts)).await;
+        record_facts(&monitor.fleet, outages::with_times(monitor, set_facts)).await;
         let state = monitor.fleet.serving.state();
         if monitor.fleet.serving.is_leader_or_holder() {
             let recorded = &state.events().reported_state().failing;
@@ -180,34 +169,6 @@ async fn run_event_recorder(monitor: &EventMonitor, outage_starts: watch::Receiv
     }
 }
 
-/// Returns for each failover set with VIP groups whether a director reports holding it. `is_holder` is newer than this
-/// node's report.
-fn held_sets(monitor: &EventMonitor, is_holder: bool) -> BTreeMap<SetName, bool> {
-    let state = monitor.fleet.serving.state();
-    let failover = monitor.observer.failover_state.borrow();
-    let is_held = |view: &FleetView| {
-        view.nodes.iter().any(|(id, node)| match *id == failover.own_id && view.set.is_default() {
-            true => is_holder,
-            false => node.hold != Hold::No,
-        })
-    };
-    let views =
-        failover.views.iter().filter(|(set, _)| state.document().groups_in(set).next().is_some());
-    views.map(|(set, view)| (set.clone(), is_held(view))).collect()
-}
-
-fn with_outage_starts(mut facts: Vec<Fact>, starts: &watch::Receiver<OutageStarts>) -> Vec<Fact> {
-    let starts = starts.borrow();
-    for fact in &mut facts {
-        if let Fact::Unheld { why } = fact {
-            *why = starts.describe(&SetName::DEFAULT);
-        } else if let Fact::SetUnheld { set, why } = fact {
-            *why = starts.describe(set);
-        }
-    }
-    facts
-}
-
 fn is_default_set_held(observer: &Observer) -> bool {
     observer.failover_state.borrow().reports().any(|(_, node)| node.hold != Hold::No)
 }
@@ -232,10 +193,14 @@ async fn record_facts(fleet: &FleetHandle, mut facts: Vec<Fact>) {
             || (matches!(fact, Fact::Holds { .. }) && !state.follows_holder_silently())
     };
     facts.retain(|fact| state.is_news(fact) && !(is_lease_unused && is_skipped(fact)));
-    if facts.is_empty() {
-        return;
+    if !facts.is_empty() {
+        submit_facts(fleet, &state, facts).await;
     }
-    let facts = join_all(facts.into_iter().map(|fact| with_reason(fleet, &state, fact))).await;
+}
+
+/// Submits facts in one log entry, with their reasons.
+async fn submit_facts(fleet: &FleetHandle, state: &State, facts: Vec<Fact>) {
+    let facts = join_all(facts.into_iter().map(|fact| with_reason(fleet, state, fact))).await;
     let span = planned_move_span(fleet, &facts);
     if let Err(error) = fleet.serving.submit(Command::Observed(facts)).instrument(span).await {
         tracing::debug!(%error, "cannot commit events, retrying");
@@ -245,10 +210,10 @@ async fn record_facts(fleet: &FleetHandle, mut facts: Vec<Fact>) {
 /// Adds the reason to a fact about a holder.
 async fn with_reason(fleet: &FleetHandle, state: &State, mut fact: Fact) -> Fact {
     match &mut fact {
-        Fact::Holds { why, .. } => *why = failover_reason(fleet, state).await,
+        Fact::Holds { why, .. } => prepend_reason(failover_reason(fleet, state).await, why),
         Fact::Unheld { why } => prepend_reason(no_holder_reason(fleet, state).await, why),
         Fact::HoldsSet { set, node, why } => {
-            *why = named_sets::move_reason(fleet, state, set, *node).await;
+            prepend_reason(named_sets::move_reason(fleet, state, set, *node).await, why);
         }
         Fact::SetUnheld { set, why } => {
             prepend_reason(named_sets::no_holder_reason(fleet, state, set).await, why);

@@ -111,11 +111,14 @@ impl Target {
         }
     }
 
-    async fn send(&self, secrets: &Secrets, message: &Message) -> Result<Delivery, String> {
+    async fn send(
+        &self,
+        secrets: &Secrets,
+        message: &Message,
+        waits_for_all: bool,
+    ) -> Result<Delivery, String> {
         match self {
-            Self::Mail(mail) => {
-                mail::send(secrets, mail, message).await.map(|()| Delivery::Accepted)
-            }
+            Self::Mail(mail) => mail::send(secrets, mail, message, waits_for_all).await,
             Self::Webhook(hook) => webhook::send(secrets, hook, message).await,
         }
     }
@@ -217,7 +220,7 @@ impl<P: Proposer> TargetSender<P> {
         if progress.begun < upto && !self.propose_fact(Fact::Sending { target, upto }).await {
             return;
         }
-        match self.target.send(&self.secrets, &message).await {
+        match self.target.send(&self.secrets, &message, batcher.waits_for_all_recipients()).await {
             Ok(delivery) => {
                 batcher.sent(raw_now());
                 let target = self.name.clone();

@@ -13,48 +13,66 @@ use lvsmesh_core::model::{Mail, MailTls};
 use lvsmesh_core::script_output::without_script_output;
 use tokio::time::timeout;
 
-use super::message::Message;
+use super::message::{Delivery, Message};
 use crate::external_clients::secret_files::Secrets;
 
-/// Sends `message` to all recipients that the server accepts.
-pub(crate) async fn send(secrets: &Secrets, mail: &Mail, message: &Message) -> Result<(), String> {
+/// Sends `message` to all recipients that the server accepts. With `waits_for_all`, it sends nothing if the server
+/// defers one of them.
+pub(crate) async fn send(
+    secrets: &Secrets,
+    mail: &Mail,
+    message: &Message,
+    waits_for_all: bool,
+) -> Result<Delivery, String> {
     let email = build_email(mail, message)?;
-    let server = mail.shown_server();
-    match timeout(mail.timeout, deliver(secrets, mail, &email)).await {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(reason)) => Err(format!("{server}: {reason}")),
-        Err(_) => Err(format!("{server}: timed out after {:?}", mail.timeout)),
+    let with_server = |reason: String| format!("{}: {reason}", mail.shown_server());
+    match timeout(mail.timeout, deliver(secrets, mail, &email, waits_for_all)).await {
+        Ok(Ok(Delivery::Accepted)) => Ok(Delivery::Accepted),
+        Ok(Ok(Delivery::Rejected(reason))) => Ok(Delivery::Rejected(with_server(reason))),
+        Ok(Err(reason)) => Err(with_server(reason)),
+        Err(_) => Err(with_server(format!("timed out after {:?}", mail.timeout))),
     }
 }
 
-async fn deliver(secrets: &Secrets, mail: &Mail, email: &lettre::Message) -> Result<(), String> {
+/// Refusals of the login, the sender or all recipients are errors, and so are retried: they do not concern the message,
+/// and can be repaired.
+async fn deliver(
+    secrets: &Secrets,
+    mail: &Mail,
+    email: &lettre::Message,
+    waits_for_all: bool,
+) -> Result<Delivery, String> {
     let to_message = |error: Error| error.to_string();
     let mut connection = connect(secrets, mail).await?;
     let envelope = email.envelope();
     let sender = Sender::new(envelope.from().cloned(), Vec::new());
     connection.command(sender).await.map_err(to_message)?;
-    let mut rejection = None;
-    let mut accepted_count = 0_usize;
+    let mut refusal = None;
+    let mut has_recipient = false;
     for to in envelope.to() {
         match connection.command(Rcpt::new(to.clone(), Vec::new())).await {
-            Ok(_) => accepted_count += 1,
-            // One invalid address must not block delivery to the other recipients.
-            Err(error) if error.is_permanent() => {
+            Ok(_) => has_recipient = true,
+            Err(error) if error.is_permanent() || (error.is_transient() && !waits_for_all) => {
                 let reason = format!("{to}: {error}");
-                tracing::warn!(reason, "the mail server rejected a recipient");
-                rejection = Some(reason);
+                tracing::warn!(reason, "the mail server refused a recipient");
+                refusal = Some(reason);
             }
             Err(error) => return Err(format!("{to}: {error}")),
         }
     }
-    if let Some(reason) = rejection.filter(|_| accepted_count == 0) {
+    if let Some(reason) = refusal.take_if(|_| !has_recipient) {
         return Err(reason);
     }
     connection.command(Data).await.map_err(to_message)?;
-    connection.message(&email.formatted()).await.map_err(to_message)?;
-    // The server has accepted the mail, so ignore errors from QUIT.
+    let loss = match connection.message(&email.formatted()).await {
+        Ok(_) => refusal.map(|reason| format!("{reason}; the mail went only to the others")),
+        // A rejected message must not be repeated (RFC 5321 §4.2.1).
+        Err(error) if error.is_permanent() => Some(format!("{error}; the mail was dropped")),
+        Err(error) => return Err(to_message(error)),
+    };
+    // The outcome is final, so ignore errors from QUIT.
     drop(connection.quit().await);
-    Ok(())
+    Ok(loss.map_or(Delivery::Accepted, Delivery::Rejected))
 }
 
 fn build_email(mail: &Mail, message: &Message) -> Result<lettre::Message, String> {

@@ -23,7 +23,7 @@ pub(crate) struct Message {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Delivery {
     Accepted,
-    /// The target permanently rejected the message, for the given reason.
+    /// The target, or some of its recipients, did not take the message, for the given reason.
     Rejected(String),
 }
 

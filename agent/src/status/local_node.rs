@@ -22,8 +22,9 @@ use lvsmesh_core::kernel_target::Interfaces;
 use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
+use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::convert::encode_entry_at;
-use lvsmesh_proto::internal::v1::{ExclusiveItem, HashedService, SelfResponse};
+use lvsmesh_proto::internal::v1::{ExclusiveItem, HashedService, Outage, SelfResponse};
 use lvsmesh_proto::v1;
 use nix::net::if_::{Interface, if_nameindex};
 use tokio::sync::watch;
@@ -312,6 +313,11 @@ impl LocalNode {
         response.sets = self.set_states().into_iter().collect();
         response.routes = routes.to_proto().collect();
         response.hold_changed_unix_ms = *self.hold_changed_unix_ms.borrow();
+        let outage = self.observer.outages.borrow().recent(&SetName::DEFAULT, raw_now());
+        response.recent_outage = outage.map(|it| Outage {
+            length_ms: millis(it.length),
+            missing_voters: it.missing_voters.into_iter().collect(),
+        });
         if self.is_director(state) {
             response.awaiting_first_probe = self.groups_awaiting_probe(state, fitness, lease);
         }
@@ -324,6 +330,7 @@ impl LocalNode {
         response.set_opinions =
             by_set.iter().map(|(set, view)| (set.as_str().to_owned(), view.into())).collect();
         response.path_faults = self.observer.path_faults();
+        response.full_services = self.observer.full_services.borrow().iter().cloned().collect();
     }
 
     fn fill_discovery(&self, snapshot: &Snapshot, response: &mut SelfResponse) {

@@ -76,6 +76,8 @@ fn held_group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1:
     let Some((id, response)) = holder else {
         status.unserved_addresses = unserved_addresses(&ClaimReport::default());
         status.silent = !set.is_default() && external_priority.is_some();
+        status.advertised =
+            set.is_default() && successful_responses(responses).any(|(_, it)| it.hears_member);
         return status;
     };
     let fitness = Fitness::from(response);
@@ -188,9 +190,7 @@ pub(super) fn add_holder_problems(problems: &mut Vec<Problem>, evidence: Evidenc
             add(Topic::OtherRouter { group: name.clone(), has_holder: false }, line);
         } else if has_no_holder {
             let is_unknown = reason == Some(Reason::HolderUnknown);
-            let is_advertised = is_unknown
-                && set.is_default()
-                && successful_responses(responses).any(|(_, it)| it.hears_member);
+            let is_advertised = is_unknown && status.advertised;
             let detail = match () {
                 () if without_voter.contains(&set) => ", because none of its `directors` votes",
                 () if is_advertised => " among the reachable nodes, but another one advertises",

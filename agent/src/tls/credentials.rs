@@ -283,7 +283,7 @@ impl PemContents {
             }))
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(rustls_error)?;
-        server.alpn_protocols = vec![ALPN.to_vec()];
+        server.alpn_protocols = vec![ALPN.to_vec(), b"http/1.1".to_vec()];
         let inner: Arc<dyn ServerCertVerifier> = WebPkiServerVerifier::builder(roots)
             .build()
             .map_err(|error| unusable(format!("tls.ca contains no CA certificate: {error}")))?;

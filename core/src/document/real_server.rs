@@ -24,7 +24,8 @@ pub(crate) const REAL_SERVER: Object = Object { name: "RealServer", planned: &[]
         except with `nat`").default("the port of the pool's services, or 0 if they differ"),
     Key::new("weight", Kind::Number(&WEIGHT), "Scheduling weight. A real server with weight 0 gets no new connections")
         .defaults_to(literal!(1)),
-    Key::new("upper_threshold", Kind::Number(&THRESHOLD), "Maximum number of connections. 0 is unlimited")
+    Key::new("upper_threshold", Kind::Number(&THRESHOLD),
+        "Maximum number of connections, including closed ones that have not expired yet. 0 is unlimited")
         .defaults_to(literal!(0)),
     Key::new("lower_threshold", Kind::Number(&THRESHOLD),
         "New connections resume below this number. With 0, IPVS uses three quarters of `upper_threshold`")

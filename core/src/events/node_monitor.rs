@@ -15,7 +15,7 @@ const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(3);
 const FIRST_START_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Time without a holder after which the VIPs are reported as lost.
-const NO_HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const NO_HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Which node is the Raft leader, from this node's view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

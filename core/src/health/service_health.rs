@@ -128,6 +128,8 @@ pub enum Reason {
     TrialUnobserved(String),
     /// A service on trial would not work after a takeover. Holds the cause.
     TakeoverWouldFail(String),
+    /// Every real server that has a weight is at its connection limit. Open connections are served.
+    RealServersFull,
 }
 
 impl Reason {
@@ -162,6 +164,7 @@ impl Reason {
             Self::TrialUnserved => "trial-unserved",
             Self::TrialUnobserved(_) => "trial-unobserved",
             Self::TakeoverWouldFail(_) => "takeover-would-fail",
+            Self::RealServersFull => "real-servers-full",
         }
     }
 
@@ -197,6 +200,7 @@ impl Reason {
             | Self::RealServersDown { .. }
             | Self::Path(_)
             | Self::TakeoverWouldFail(_)
+            | Self::RealServersFull
             | Self::RealServersSuspect { all: false, .. }
             | Self::Unchecked { all: false, .. } => Level::Degraded,
         }
@@ -280,6 +284,10 @@ impl fmt::Display for Reason {
             Self::NoRealServer => f.write_str("no real server gets traffic"),
             Self::Sorry { pool, because } => write!(f, "on sorry pool {pool}: {because}"),
             Self::AllFailing => f.write_str("every real server fails its health check"),
+            Self::RealServersFull => f.write_str(
+                "new connections are refused, because every real server is at its connection limit \
+                (`upper_threshold`, or its weight under `ovf`)",
+            ),
             Self::BelowQuorum(shortage) => f.write_str(shortage),
             Self::RealServersDown { down: 1, total } => {
                 write!(f, "1 of {total} real servers is down")
@@ -346,6 +354,8 @@ pub struct Facts {
     pub paths: BTreeMap<String, Fault>,
     /// The problem of each VIP group on trial, if it has one. No other field applies to these groups.
     pub trials: BTreeMap<String, Option<Reason>>,
+    /// The services whose real servers are all at their connection limit, on a director that forwards them.
+    pub full: BTreeSet<String>,
 }
 
 /// The problems of a routed VIP group. The default has none.
@@ -578,6 +588,7 @@ impl Facts {
         {
             reasons.push(Reason::NotInKernel);
         }
+        reasons.extend(self.full.contains(&view.name).then_some(Reason::RealServersFull));
         reasons.extend(pool_problem(view));
         reasons.extend(suspect_problem(view));
         reasons.extend(self.paths.get(&view.name).cloned().map(Reason::Path));

@@ -42,6 +42,9 @@ impl BatchTiming {
 const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
 
+/// Number of failed attempts after which a message goes only to the recipients that accept it.
+const ATTEMPTS_FOR_ALL_RECIPIENTS: u32 = 2;
+
 /// The next step for a target's sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchAction {
@@ -115,6 +118,12 @@ impl Batcher {
         let due = pending.newest_seen_at.after(quiet).min(pending.first_seen_at.after(longest));
         let due = self.last_sent_at.map_or(due, |sent| due.max(sent.after(apart)));
         if now < due { BatchAction::Until(due) } else { BatchAction::Send(last) }
+    }
+
+    /// Whether a recipient that defers the next attempt makes it fail for the other recipients too.
+    #[must_use]
+    pub const fn waits_for_all_recipients(&self) -> bool {
+        self.consecutive_failures < ATTEMPTS_FOR_ALL_RECIPIENTS
     }
 
     /// Records a successful delivery.

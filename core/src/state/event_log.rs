@@ -75,7 +75,8 @@ impl ReportedState {
     }
 
     /// Whether `set` has had a holder, and has lost it.
-    pub(crate) fn is_unheld(&self, set: &SetName) -> bool {
+    #[must_use]
+    pub fn is_unheld(&self, set: &SetName) -> bool {
         if set.is_default() { self.unheld } else { self.unheld_sets.contains(set) }
     }
 }

@@ -76,8 +76,10 @@ fn real_server_summary(real_server: &ExplainedRealServer) -> String {
         links.iter().filter(|link| link.holds_back).map(|link| link.name.as_str()).collect();
     let blocked_by = blockers.join(", ");
     let verdict = match weight {
-        Some(0) => format!("no new connections, open ones continue; blocked by: {blocked_by}"),
-        Some(weight) => format!("new connections, with weight {weight}"),
+        Some(weight @ 1..) if !blockers.contains(&"limit") => {
+            format!("new connections, with weight {weight}")
+        }
+        Some(_) => format!("no new connections, open ones continue; blocked by: {blocked_by}"),
         None => format!("no traffic; blocked by: {blocked_by}"),
     };
     format!("{address}{node}  {verdict}\n")

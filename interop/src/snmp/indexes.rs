@@ -8,10 +8,18 @@ use lvsmesh_core::kernel_diff::ServiceKey;
 /// The indexes of all tables.
 #[derive(Debug, Default)]
 pub struct Indexes {
-    /// By group name, with the indexes of the group's addresses.
-    pub(super) instances: Numbering<String, Numbering<IpAddr>>,
+    /// By group name.
+    pub(super) instances: Numbering<String, GroupHistory>,
     /// With the indexes of the real servers, by pool name and address.
     pub(super) virtual_servers: Numbering<ServiceKey, Numbering<(String, SocketAddr)>>,
+}
+
+/// What the earlier samples have shown of a VIP group.
+#[derive(Debug, Default)]
+pub(super) struct GroupHistory {
+    pub(super) addresses: Numbering<IpAddr>,
+    /// The number of consecutive samples, up to the latest, in which nobody had the group.
+    pub(super) unheld_samples: u32,
 }
 
 /// Numbers keys from 1 in the order in which they first appear, as keepalived does. A number is never reused.

@@ -9,9 +9,12 @@ use lvsmesh_core::model::{Failback, Vip, VrrpVersion};
 use lvsmesh_proto::internal::status::{DirectorState, TrackResult};
 use lvsmesh_proto::v1;
 
-use super::indexes::Numbering;
+use super::indexes::{GroupHistory, Numbering};
 use super::table::Column;
 use super::{Mib, Sample, Value};
+
+/// A group is at fault once this many consecutive samples show no holder. Fewer may only show the gap of a failover.
+const UNHELD_SAMPLES_FOR_FAULT: u32 = 3;
 
 /// The MIB's `VrrpState`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +107,7 @@ pub(super) const ADDRESS_COLUMNS: &[Column<Address>] = &[
 pub(super) fn add_rows(
     mib: &mut Mib,
     sample: &Sample<'_>,
-    indexes: &mut Numbering<String, Numbering<IpAddr>>,
+    indexes: &mut Numbering<String, GroupHistory>,
 ) {
     let (node, failback) = (sample.node, sample.document.fleet.failback);
     let statuses: BTreeMap<&str, &v1::VipStatus> =
@@ -115,18 +118,22 @@ pub(super) fn add_rows(
         let vip = Arc::new(vip.clone());
         let is_master = serves(node, status);
         let has_all_addresses = is_master && !has_reason(status, "address-unserved");
-        let (index, address_indexes) = indexes.index_of(vip.name.clone());
-        address_indexes.begin_sample();
+        let (index, history) = indexes.index_of(vip.name.clone());
+        history.unheld_samples =
+            if is_unheld(status) { history.unheld_samples.saturating_add(1) } else { 0 };
+        let is_fault =
+            history.unheld_samples >= UNHELD_SAMPLES_FOR_FAULT || has_fault(node, status);
+        history.addresses.begin_sample();
         for address in vip.addresses.iter().copied() {
             let row = Address { vip: Arc::clone(&vip), address, is_set: has_all_addresses };
-            mib.addresses.rows.insert(vec![index, address_indexes.index_of(address).0], row);
+            mib.addresses.rows.insert(vec![index, history.addresses.index_of(address).0], row);
         }
         let master_if = |condition| if condition { State::Master } else { State::Backup };
         let is_preferred = vip.preference.first() == Some(&node.name);
         let is_claiming = status.holder == node.name && !status.unclaimed_reason.is_empty();
         let instance = Instance {
             failback,
-            state: if has_fault(node, status) { State::Fault } else { master_if(is_master) },
+            state: if is_fault { State::Fault } else { master_if(is_master) },
             initial_state: master_if(is_preferred && failback != Failback::Never),
             wanted_state: master_if(is_master || is_claiming),
             effective_priority: effective_priority(&vip, node),
@@ -144,6 +151,13 @@ fn serves(node: &v1::NodeStatus, group: &v1::VipStatus) -> bool {
     }
     let is_holder = node.director_state() == Some(DirectorState::Holder);
     is_holder && !group.silent && group.also_on.contains(&node.name)
+}
+
+/// Whether there is no sign that a director or another VRRP router has the group.
+fn is_unheld(group: &v1::VipStatus) -> bool {
+    // A standby takes a named set over as soon as the adverts of its unreachable holder stop.
+    let follows_adverts = !group.failover_set.is_empty() && has_reason(group, "holder-unknown");
+    group.holder.is_empty() && group.external_priority == 0 && !group.advertised && !follows_adverts
 }
 
 fn has_reason(group: &v1::VipStatus, kind: &str) -> bool {

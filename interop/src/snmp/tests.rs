@@ -162,6 +162,30 @@ fn state_and_wanted_state_follow_the_status() {
 }
 
 #[test]
+fn standby_has_a_fault_while_nobody_holds_for_longer_than_a_failover() {
+    type Case = (&'static str, fn(&mut v1::VipStatus), i32);
+    #[rustfmt::skip]
+    let cases: [Case; 6] = [
+        ("no quorum", |it| it.reasons = reason("holder-unknown"), FAULT),
+        ("no holder", |it| it.reasons = reason("no-holder"), FAULT),
+        ("named set", |it| (it.failover_set, it.reasons) = ("db".into(), reason("no-holder")), FAULT),
+        ("another router", |it| it.external_priority = 100, BACKUP),
+        ("cut off", |it| it.advertised = true, BACKUP),
+        ("cut off in a set", |it| (it.failover_set, it.reasons) = ("db".into(), reason("holder-unknown")), BACKUP),
+    ];
+    for (name, change, expected) in cases {
+        let mut fleet = Fleet::new();
+        fleet.stand_by("standby");
+        change(&mut fleet.status.vips[0]);
+        let states = ["", "", "", "", "b", ""].map(|holder| {
+            fleet.status.vips[0].holder = holder.into();
+            integers(&fleet.mib(), STATE)[0]
+        });
+        assert_eq!(states, [BACKUP, BACKUP, expected, expected, BACKUP, BACKUP], "{name}");
+    }
+}
+
+#[test]
 fn weights_change_the_effective_priority() {
     let mut fleet = Fleet::new();
     fleet.fail_item(-20);

@@ -157,11 +157,15 @@ pub(crate) const RPCS: [Rpc; 79] = [
     Rpc { path: "/lvsmesh.internal.v1.Peer/LastChecks",        access: Member,              span: None },
 ];
 
-/// Plain HTTP/2 endpoints for Prometheus on the same port.
+/// Plain HTTP endpoints for Prometheus on the same port.
 const PROMETHEUS_ENDPOINTS: [Rpc; 2] = [
     Rpc { path: "/metrics", access: Role(Viewer), span: None },
     Rpc { path: "/targets", access: Role(Viewer), span: None },
 ];
+
+pub(crate) fn is_prometheus_endpoint(path: &str) -> bool {
+    PROMETHEUS_ENDPOINTS.iter().any(|endpoint| endpoint.path == path)
+}
 
 /// The authorization policy of a listener.
 #[derive(Clone, Debug)]
@@ -490,8 +494,7 @@ where
                 }
                 let mut response = Status::from(refusal).into_http();
                 // gRPC errors have HTTP status 200, which Prometheus would treat as an empty scrape.
-                if PROMETHEUS_ENDPOINTS.iter().any(|endpoint| endpoint.path == request.uri().path())
-                {
+                if is_prometheus_endpoint(request.uri().path()) {
                     *response.status_mut() = StatusCode::FORBIDDEN;
                 }
                 return Box::pin(async { Ok(response) });

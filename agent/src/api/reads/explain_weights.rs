@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 
 use futures_util::future::join_all;
 use lvsmesh_core::document::reading::nearest;
+use lvsmesh_core::health::service_health::Reason;
 use lvsmesh_core::kernel_diff::{ServiceKey, Table};
 use lvsmesh_core::kernel_target::{self, PoolExplanation, WeightExplanation};
 use lvsmesh_core::model::Member;
@@ -90,6 +91,9 @@ pub(crate) async fn explain_service_weights(
         let verdict = verdict_facts(&current, &reports, has_quorum).verdict(view);
         verdict.level().name().clone_into(&mut response.verdict);
         response.reasons = verdict.0.iter().map(Into::into).collect();
+        if verdict.0.contains(&Reason::RealServersFull) {
+            response.pools.iter_mut().for_each(add_connection_limits);
+        }
     }
     response
         .pools
@@ -243,6 +247,20 @@ fn build_response(
         unread: unread.collect(),
         source_nat: definition.is_some_and(|it| it.source_nat),
         ..Default::default()
+    }
+}
+
+/// Adds the factor `limit` to the real servers that would otherwise get new connections.
+fn add_connection_limits(pool: &mut v1::ExplainedPool) {
+    for real_server in pool.real_servers.iter_mut().filter(|it| it.weight > Some(0)) {
+        real_server.links.push(v1::ExplainedLink {
+            name: "limit".to_owned(),
+            holds_back: true,
+            what:
+                "it is full; closed connections count towards `upper_threshold` until they expire"
+                    .to_owned(),
+            remedy: "raise its limit, or add real servers".to_owned(),
+        });
     }
 }
 

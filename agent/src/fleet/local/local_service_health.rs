@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Instant;
 
+use lvsmesh_core::events::Outages;
 use lvsmesh_core::failover::{FleetView, Hold, NodeView};
 use lvsmesh_core::health::data_path::Fault;
 use lvsmesh_core::health::probes::RoutedResults;
@@ -133,6 +134,9 @@ pub struct Observer {
     pub(crate) other_path_faults: watch::Receiver<BTreeMap<String, Fault>>,
     /// By VIP group on trial: who serves it.
     pub(crate) trials: watch::Receiver<BTreeMap<String, Observation>>,
+    pub(crate) outages: watch::Receiver<Outages>,
+    /// The services that this director forwards, and whose real servers are all at their connection limit.
+    pub(crate) full_services: watch::Receiver<BTreeSet<String>>,
 }
 
 /// The writing ends of an [`Observer`]. At startup, each task gets only the senders that it owns.
@@ -149,6 +153,8 @@ pub(crate) struct ObserverSenders {
     pub(crate) other_path_faults: watch::Sender<BTreeMap<String, Fault>>,
     pub(crate) probe_templates: watch::Sender<ProbeTemplates>,
     pub(crate) trials: watch::Sender<BTreeMap<String, Observation>>,
+    pub(crate) outages: watch::Sender<Outages>,
+    pub(crate) full_services: watch::Sender<BTreeSet<String>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -186,6 +192,8 @@ impl Observer {
             own_path_faults: senders.own_path_faults.subscribe(),
             other_path_faults: senders.other_path_faults.subscribe(),
             trials: senders.trials.subscribe(),
+            outages: senders.outages.subscribe(),
+            full_services: senders.full_services.subscribe(),
         }
     }
 
@@ -222,7 +230,9 @@ impl Observer {
     /// the others it has the fitness reports and the recorded events.
     pub(crate) fn verdict_facts(&self, state: &State) -> Facts {
         let failover = self.failover_state.borrow().clone();
+        let full = self.full_services.borrow().clone();
         Facts {
+            full,
             unchecked: self.check_progress.borrow().unchecked.clone(),
             paths: self.all_path_faults(),
             ..Facts::observed(state, &failover.views, &self.own_claims(state, failover.own_id))

@@ -70,6 +70,9 @@ pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum
         ),
         routed: state.document().routed().map(group_announcement).collect(),
         trials: trial_problems(state, responses),
+        full: successful_responses(responses)
+            .flat_map(|(_, it)| it.full_services.clone())
+            .collect(),
     }
 }
 

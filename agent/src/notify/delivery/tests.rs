@@ -8,8 +8,9 @@ use axum::extract::Path;
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
-use lvsmesh_core::model::WebhookUrl;
+use lvsmesh_core::model::{MailTls, WebhookUrl};
 use serde_json::Value;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
@@ -253,4 +254,121 @@ async fn webhook_without_tls_gets_no_output_of_a_script() {
     let secrets = Secrets::below(std::path::Path::new("/none"));
     webhook::post(&secrets, &hook, &body("`db`: exit status: 1: hunter2")).await.unwrap();
     assert_eq!(posts.lock().unwrap()[0].2, body("`db`: exit status: 1"));
+}
+
+/// Starts a mail server that defers the recipient `night`, rejects `gone`, and rejects a mail about a lost `web-1`.
+/// Returns its port, and for each transmitted mail the accepted recipients and the final reply.
+async fn start_mail_server() -> (u16, Arc<Mutex<Vec<String>>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let mails = Arc::<Mutex<Vec<String>>>::default();
+    let recorded = Arc::clone(&mails);
+    tokio::spawn(async move {
+        while let Ok((connection, _)) = listener.accept().await {
+            let (reader, mut writer) = connection.into_split();
+            let (mut lines, mut recipients) = (BufReader::new(reader).lines(), String::new());
+            let mut reply = "220 ready";
+            while writer.write_all(format!("{reply}\r\n").as_bytes()).await.is_ok() {
+                let Ok(Some(mut line)) = lines.next_line().await else { break };
+                reply = if reply.starts_with("354") {
+                    let mut is_rejected = false;
+                    while line != "." {
+                        is_rejected |= line.contains("web-1 lost");
+                        line = lines.next_line().await.unwrap().unwrap();
+                    }
+                    let reply = if is_rejected { "554 spam" } else { "250 queued" };
+                    recorded.lock().unwrap().push(format!("{recipients} {reply}"));
+                    reply
+                } else {
+                    match line.strip_prefix("RCPT TO:") {
+                        Some("<night@example.org>") => "450 domain not found",
+                        Some("<gone@example.org>") => "550 no such user",
+                        Some(recipient) => {
+                            recipients += recipient;
+                            "250 ok"
+                        }
+                        None if line == "DATA" => "354 go on",
+                        None => "250 ok",
+                    }
+                };
+            }
+        }
+    });
+    (port, mails)
+}
+
+/// Makes one attempt after another to mail each fact to the users `to`, and gives up after four. Returns the number of
+/// attempts for each fact, the transmitted mails, and the warning that remains.
+async fn mail_facts(to: &[&str], facts: Vec<Fact>) -> (Vec<usize>, Vec<String>, String) {
+    let (port, mails) = start_mail_server().await;
+    let (mut fleet, mut document) = (TestFleet::new(), reference_document());
+    document.fleet.notifications.mail = Some(Mail {
+        to: to.iter().map(|user| format!("{user}@example.org")).collect(),
+        from: "lvs@example.org".into(),
+        server: "127.0.0.1".into(),
+        port: Some(port),
+        tls: MailTls::None,
+        verify: true,
+        user: None,
+        password_file: None,
+        helo: None,
+        timeout: Duration::from_secs(30),
+    });
+    let (name, target) = targets_by_name(&document.fleet.notifications).pop_first().unwrap();
+    fleet.apply_document(document);
+    let state = watch::Sender::new(fleet.applied());
+    let sender = TargetSender {
+        name,
+        target,
+        proposer: FakeLog { fleet: Arc::new(Mutex::new(fleet)), state: state.clone() },
+        failures: DeliveryFailures::default(),
+        secrets: Secrets::below(std::path::Path::new("/nonexistent")),
+        observer: Observer::default(),
+    };
+    let (mut batcher, mut attempts) = (Batcher::new(BatchTiming::MAIL), Vec::new());
+    for fact in facts {
+        assert!(sender.propose_fact(fact).await);
+        let mut count = 0;
+        while count < 4 {
+            let current = state.borrow().state.clone();
+            let reported = current.events().reported_state();
+            if reported.delivery_progress[&sender.name].done == reported.last {
+                break;
+            }
+            sender.send_batch(&mut batcher, &current, reported.last).await;
+            count += 1;
+        }
+        attempts.push(count);
+    }
+    let mails = mails.lock().unwrap().clone();
+    (attempts, mails, sender.failures.notification_warnings().concat())
+}
+
+#[tokio::test]
+async fn refused_recipient_stops_no_mail_to_the_others_and_stays_a_warning() {
+    for (user, expected_attempts) in [("night", [3, 3]), ("gone", [1, 1])] {
+        let facts = vec![Fact::Silent(LVS_2), Fact::Answers(LVS_2)];
+        let (attempts, mails, warning) = mail_facts(&[user, "ops"], facts).await;
+        assert_eq!(attempts, expected_attempts);
+        assert_eq!(mails, ["<ops@example.org> 250 queued"; 2]);
+        // A recovery would be an event, whose own mail would fail and recover again.
+        assert!(warning.contains(user) && warning.contains("only to the others"), "{warning}");
+    }
+}
+
+#[tokio::test]
+async fn mail_that_no_recipient_accepts_is_kept() {
+    let (attempts, mails, _) = mail_facts(&["night", "gone"], vec![Fact::Silent(LVS_2)]).await;
+    assert_eq!((attempts, mails), (vec![4], vec![]));
+}
+
+#[tokio::test]
+async fn rejected_mail_is_not_repeated_and_stops_no_later_one() {
+    let (attempts, _, warning) = mail_facts(&["ops"], vec![Fact::Silent(WEB_1)]).await;
+    assert!(attempts == [1] && warning.contains("was dropped"), "{attempts:?} {warning}");
+
+    let facts = vec![Fact::Silent(WEB_1), Fact::Answers(WEB_1)];
+    let (_, mails, warning) = mail_facts(&["ops"], facts).await;
+    assert_eq!(mails, ["<ops@example.org> 554 spam", "<ops@example.org> 250 queued"]);
+    assert_eq!(warning, "");
 }

@@ -121,6 +121,13 @@ fn data_path_fault_never_triggers_rollback() {
 }
 
 #[test]
+fn full_servers_degrade_a_service_but_trigger_no_rollback() {
+    let facts = Facts { full: ["web".into()].into(), ..Facts::held(true) };
+    assert_eq!(verdict_summary(&facts, &service_view("u")), "degraded real-servers-full");
+    assert_eq!(facts.verdict(&service_view("u")).failure(), None);
+}
+
+#[test]
 fn a_failed_ipv6_session_leaves_ipv4_services_serving() {
     let route = Route {
         announcement: Announcement::Ready,
