@@ -12,7 +12,6 @@ mod directors;
 mod exclusive_items;
 mod expired_certificates;
 pub(crate) mod found_services;
-mod historical_status;
 pub(crate) mod ipvs_table;
 pub(crate) mod local_node;
 mod pools;
@@ -52,7 +51,6 @@ use crate::fleet::reports::node_status::{
 use crate::node::identity::Identity;
 use crate::raft::RaftStatus;
 use causes::Evidence;
-pub(crate) use historical_status::past_status;
 use services::{count_unchecked_real_servers, service_status};
 use sole_voter::stop_warning;
 

@@ -6,7 +6,7 @@
 //! | `/`, `/page.js` and other assets | nothing | Static files, the same for every fleet |
 //! | `/login` | a login token | Consumes the token and sets a session cookie |
 //! | `/stream` | a session cookie | Fleet status, traffic and events, as server-sent events |
-//! | `/then?at=MS` | a session cookie | Fleet status at a past time |
+//! | `/then?at=MS` | a session cookie | What was recorded about a past time |
 //! | `/checks?pool=NAME&server=ADDRESS:PORT` | a session cookie | The latest results of a real server's health checks |
 
 mod access_control;
@@ -16,6 +16,7 @@ mod downtime;
 mod event_stream;
 mod listener;
 pub(crate) mod login_link;
+mod past_view;
 pub(crate) mod sessions;
 mod view_model;
 
@@ -42,7 +43,7 @@ use access_control::{SESSION_COOKIE, UiState};
 pub(crate) use listener::{ListenError, UiListener};
 
 use super::status::watch_limit::WatchLimit;
-use super::status::{self, traffic, watch};
+use super::status::{traffic, watch};
 
 /// Content Security Policy: only resources from this agent, and no inline scripts or styles.
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
@@ -184,13 +185,12 @@ async fn get_past_status(
     if ui_state.authenticate(&headers).is_none() {
         return StatusCode::UNAUTHORIZED.into_response();
     }
-    let state = ui_state.ui.fleet.applied_state();
+    // A holder without a quorum records events only in the state that it serves.
+    let state = ui_state.ui.fleet.serving.state();
     let Some(past) = state.as_of(at) else {
         return (StatusCode::NOT_FOUND, "No history is available for that time.").into_response();
     };
-    let status = status::past_status(&state, &past, &ui_state.ui.fleet.identity.name);
-    let revision = past.state.history().summaries().next_back();
-    Json(fleet_json(&status, revision, at)).into_response()
+    Json(past_view::past_json(&past, &ui_state.ui.fleet.identity.name, at)).into_response()
 }
 
 /// Serves the favicon, a disc whose colour shows the fleet's health.

@@ -53,7 +53,7 @@ use drains_and_overrides::DrainsAndOverrides;
 use dynamic_weights::DynamicWeights;
 use event_log::AffectedPools;
 pub use event_log::{Events, MAX_EVENTS, NotificationProgress, ReportedState};
-pub use historical_state::HistoricalState;
+pub use historical_state::{HistoricalState, PastNode, PastServer, ServerCondition};
 pub use history::{EarlierRevision, History, MAX_REVISIONS, Revision};
 pub use idempotency::CachedOutcome;
 pub(crate) use idempotency::IdempotencyCache;

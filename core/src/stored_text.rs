@@ -8,6 +8,8 @@
 pub const YIELD_MESSAGE: &str = "lvsctl vip yield ";
 /// The message with which `lvsctl vip take` undoes a failed takeover, up to the group's name.
 pub const UNDO_TAKE_MESSAGE: &str = "undo lvsctl vip take ";
+/// The start of the audit log's entry for overrides that have expired.
+pub const OVERRIDE_EXPIRY: &str = "end of an override: ";
 
 /// The command in an entry of the audit log, such as `drain rs-1 --service web: new kernel`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -15,6 +17,10 @@ pub struct AuditedCommand<'a> {
     /// `drain` or `undrain`.
     pub is_drain: bool,
     pub is_failover: bool,
+    /// `override --down`.
+    pub(crate) forces_down: bool,
+    /// The target of `node remove`.
+    pub(crate) removed_node: Option<&'a str>,
     pub real_server: Option<&'a str>,
     pub service: Option<&'a str>,
 }
@@ -26,9 +32,33 @@ impl<'a> AuditedCommand<'a> {
         let verb = words.next().unwrap_or_default();
         let is_drain = matches!(verb, "drain" | "undrain");
         let real_server = words.clone().next().filter(|_| is_drain || verb == "override");
+        let forces_down = verb == "override" && words.clone().any(|word| word == "--down");
+        let removed_node = entry.strip_prefix("node remove ");
         let service = words.skip_while(|word| *word != "--service").nth(1);
-        Self { is_drain, is_failover: verb == "failover", real_server, service }
+        let is_failover = verb == "failover";
+        Self { is_drain, is_failover, forces_down, removed_node, real_server, service }
     }
+}
+
+/// A fault of a node that events record, worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NodeFault {
+    Unreachable,
+    Drained,
+    Ineligible,
+    TrackingFailed,
+}
+
+/// Returns the directors that the `reason` of an event about a holder blames, each with its fault and the details.
+pub(crate) fn director_faults(reason: &str) -> impl Iterator<Item = (&str, NodeFault, &str)> {
+    reason.split("; ").filter_map(|part| {
+        let (statement, details) = part.split_once(": ").unwrap_or((part, ""));
+        match statement.split_once(' ')? {
+            (name, "is unreachable") => Some((name, NodeFault::Unreachable, details)),
+            (name, "is not eligible") => Some((name, NodeFault::Ineligible, details)),
+            _ => None,
+        }
+    })
 }
 
 /// The purpose of a revision, according to its message.

@@ -13,6 +13,8 @@ mod stalls;
 mod trace;
 mod watching;
 mod web_ui;
+mod web_ui_connection;
 mod web_ui_on_call;
 mod web_ui_pair;
+mod web_ui_past;
 mod web_ui_traffic;

@@ -12,10 +12,22 @@ use crate::lab::{Lab, Node};
 use crate::netns::Namespace;
 use crate::peers::venv_with_package;
 use crate::process::Process;
-use crate::timing::eventually;
+use crate::timing::{eventually, poll_until};
 
 const CHROMEDRIVER_PORT: u16 = 9515;
 const CHROMIUM_DEBUG_PORT: u16 = 9222;
+
+/// Lists what looks healthy: the icon if it is green, and each visible element with the colour of health. The
+/// timeline's symbols count only without fresh data, because they describe events.
+const FIND_HEALTHY_ELEMENTS: &str = "
+    const sample = document.documentElement.appendChild(document.createElement('i'));
+    sample.className = 'good';
+    const green = getComputedStyle(sample).color;
+    sample.remove();
+    const isGreen = (it) => ['color', 'backgroundColor'].some((name) => getComputedStyle(it)[name] === green);
+    const elements = [...document.querySelectorAll('body:not(.silent) :not(#time *), .silent *')]
+        .filter((it) => it.checkVisibility({ visibilityProperty: true }) && isGreen(it));
+    return [...elements, ...document.querySelectorAll('#icon[href*=good]')].map((it) => it.outerHTML)";
 
 /// A key for [`Browser::press`].
 #[derive(Clone, Copy, Debug)]
@@ -131,6 +143,66 @@ impl Browser {
         });
     }
 
+    /// Returns the text of the visible elements that match a CSS selector.
+    #[must_use]
+    pub fn text_of(&self, selector: &str) -> String {
+        let script = format!(
+            "return [...document.querySelectorAll({selector:?})]
+                .filter((it) => it.checkVisibility({{ visibilityProperty: true }}))
+                .map((it) => it.innerText).join('\\n')"
+        );
+        self.run_script(&script).as_str().expect("the script returns text").to_owned()
+    }
+
+    /// Waits until the elements have all of `parts`, or without any, until they are gone. Returns their text.
+    #[track_caller]
+    pub fn wait_for(&self, selector: &str, parts: &[&str]) -> String {
+        let mut text = String::new();
+        let found = poll_until(Duration::from_secs(60), || {
+            text = self.text_of(selector);
+            let is_shown = parts.iter().all(|part| text.contains(*part));
+            (is_shown && text.is_empty() == parts.is_empty()).then_some(())
+        });
+        assert!(found.is_some(), "expected {parts:?} in {selector}: {text:?}\n{}", self.text());
+        text
+    }
+
+    pub fn click(&self, selector: &str) {
+        drop(self.run_script(&format!("document.querySelector({selector:?}).click()")));
+    }
+
+    /// Shows the web UI's view of the newest event that has `text`, and asserts that nothing in it looks healthy.
+    #[track_caller]
+    pub fn show_past(&self, text: &str) {
+        self.press(Key::Escape);
+        self.wait_for("#events", &[text]);
+        drop(self.run_script(&format!(
+            "[...document.querySelectorAll('#events > li')]
+                .find((it) => it.innerText.includes({text:?})).querySelector('button').click()"
+        )));
+        self.wait_for("#then", &["This was the fleet at"]);
+        assert_eq!(self.healthy_elements(), [""; 0], "{text}");
+    }
+
+    /// Returns the HTML of everything in the web UI that looks healthy.
+    #[must_use]
+    pub fn healthy_elements(&self) -> Vec<String> {
+        self.list_of(FIND_HEALTHY_ELEMENTS)
+    }
+
+    /// Returns `NAME STATE` for each director in the web UI.
+    #[must_use]
+    pub fn director_states(&self) -> Vec<String> {
+        self.list_of(
+            "return [...document.querySelectorAll('[data-director]')]
+                .map(({ dataset }) => `${dataset.director} ${dataset.state}`)",
+        )
+    }
+
+    fn list_of(&self, script: &str) -> Vec<String> {
+        serde_json::from_value(self.run_script(script)).expect("the script returns a list of texts")
+    }
+
     /// Saves a screenshot of the whole page as `target/pictures/NAME.png`.
     pub fn save_screenshot(&self, name: &str) {
         let size = self.run_script(
@@ -156,9 +228,7 @@ impl Browser {
         let axe =
             pythons.filter_map(Result::ok).find_map(|it| std::fs::read_to_string(file(it)).ok());
         let run_axe = "\nreturn axe.run({ resultTypes: ['violations'] }).then(({ violations }) => violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`)))";
-        let violations = self.run_script(&(axe.expect("the package has axe-core") + run_axe));
-        let lines = violations.as_array().expect("a list").iter();
-        lines.map(|line| line.as_str().unwrap_or_default().to_owned()).collect()
+        self.list_of(&(axe.expect("the package has axe-core") + run_axe))
     }
 
     fn devtools_command(&self, command: &str, parameters: Value) -> Value {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{AuditRecord, Command};
 use lvsmesh_core::state::State;
+use lvsmesh_core::stored_text::OVERRIDE_EXPIRY;
 use lvsmesh_kernel::clock::unix_ms;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -76,7 +77,7 @@ fn expiry_audit_entry(state: &State, node_name: &str, now: u64) -> AuditRecord {
         author: format!("node/{node_name}"),
         from: String::new(),
         unix_ms: now,
-        what: format!("end of an override: {}", expired.join("; ")),
+        what: format!("{OVERRIDE_EXPIRY}{}", expired.join("; ")),
         request: String::new(),
     }
 }

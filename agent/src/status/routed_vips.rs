@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use lvsmesh_core::command::{Announcement, Export, Route};
+use lvsmesh_core::command::{Announcement, Route};
 use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::kernel_target;
 use lvsmesh_core::model::{Member, Vip};
-use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
@@ -17,28 +16,7 @@ use crate::fleet::reports::node_status::{NodeResponses, format_service_key};
 use crate::fleet::reports::route_announcement_status::{director_routes, forwarding_directors};
 
 pub(crate) fn group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1::VipStatus {
-    status_from_routes(state, vip, director_routes(state, vip, responses))
-}
-
-/// Builds a routed group's status from the routes recorded in the Raft log.
-pub(super) fn recorded_group_status(state: &State, vip: &Vip) -> v1::VipStatus {
-    let routes = directors(state, vip).map(|it| {
-        let route = v1::DirectorRoute {
-            director: it.member.name.clone(),
-            state: it.route.map_or("unknown", |route| route.effective().name()).to_owned(),
-            exported: Export::Unchecked.name().to_owned(),
-            ..v1::DirectorRoute::default()
-        };
-        (it.member, route)
-    });
-    status_from_routes(state, vip, routes.collect())
-}
-
-fn status_from_routes(
-    state: &State,
-    vip: &Vip,
-    routes: Vec<(&Member, v1::DirectorRoute)>,
-) -> v1::VipStatus {
+    let routes = director_routes(state, vip, responses);
     let document = state.document();
     let services = document.services.iter().filter(|it| it.vip == vip.name);
     v1::VipStatus {

@@ -102,6 +102,7 @@ impl Subscriber {
             self.last_rollback_unix_ms = rollback_unix_ms;
             let revision = state.history().summaries().next_back();
             let mut fleet = view_model::fleet_json(&status, revision, unix_ms());
+            view_model::add_pending_revisions(&mut fleet, &status, state.history());
             // A holder without a quorum records events only in the state that it serves.
             view_model::add_pool_details(&mut fleet, &status, &ui.fleet.serving.state());
             self.pending_events.push_back(("fleet", fleet));

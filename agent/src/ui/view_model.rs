@@ -2,16 +2,16 @@
 //! unescaped, because the script displays them as plain text.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
-use lvsmesh_core::command::RevisionSummary;
+use lvsmesh_core::command::{RevisionSummary, Verdict};
 use lvsmesh_core::document::secrets::{redact_change, redact_revision_message};
 use lvsmesh_core::events::Event;
 use lvsmesh_core::health::service_health::Level;
-use lvsmesh_core::model::PoolIndex;
-use lvsmesh_core::model::SetName;
-use lvsmesh_core::state::State;
+use lvsmesh_core::model::{PoolIndex, RealServer, SetName};
+use lvsmesh_core::state::{History, State};
 use lvsmesh_core::stored_text::AuditedCommand;
-use lvsmesh_proto::internal::status::DirectorState;
+use lvsmesh_proto::internal::status::{DirectorState, RealServerState};
 use lvsmesh_proto::v1::{
     DirectorRoute, NodeStatus, RealServerStatus, ServiceStatus, StatusResponse, TrackedItem,
     Traffic, VipStatus, WatchTrafficResponse,
@@ -22,6 +22,8 @@ use super::downtime::Outages;
 
 /// Maximum number of changes listed for a revision. `lvsctl history` shows all of them.
 const MAX_LISTED_CHANGES: usize = 5;
+/// The state of a real server that an override forces down. The status counts it as drained.
+pub(super) const FORCED_DOWN: &str = "forced-down";
 
 /// Returns the fleet's status at time `now`, without traffic.
 #[must_use]
@@ -44,18 +46,7 @@ pub fn fleet_json(status: &StatusResponse, revision: Option<&RevisionSummary>, n
         }
         vip
     });
-    let revision = revision.map_or_else(
-        || json!({ "number": 0 }),
-        |it| {
-            json!({
-                "number": it.revision,
-                "author": it.author,
-                "at": it.unix_ms,
-                "message": redact_revision_message(&it.message),
-                "changes": listed_changes(it),
-            })
-        },
-    );
+    let revision = revision.map_or_else(|| json!({ "number": 0 }), revision_json);
     // The deadline is by this node's clock, which the page shows.
     let pending = status.trial.as_ref().map(
         |it| json!({ "revision": it.revision, "back_to": it.back_to, "deadline": now + it.left_ms }),
@@ -74,6 +65,23 @@ pub fn fleet_json(status: &StatusResponse, revision: Option<&RevisionSummary>, n
         "nodes": status.nodes.iter().map(|it| node_json(status, it)).collect::<Vec<_>>(),
         "services": status.services.iter().map(service_json).collect::<Vec<_>>(),
     })
+}
+
+pub(super) fn revision_json(it: &RevisionSummary) -> Value {
+    json!({
+        "number": it.revision,
+        "author": it.author,
+        "at": it.unix_ms,
+        "message": redact_revision_message(&it.message),
+        "changes": listed_changes(it),
+    })
+}
+
+/// Adds to the pending rollback of [`fleet_json`], if any, each revision that it would undo.
+pub(super) fn add_pending_revisions(fleet: &mut Value, status: &StatusResponse, history: &History) {
+    let Some(pending) = &status.trial else { return };
+    let undone = history.summaries().filter(|it| it.revision > pending.back_to);
+    fleet["pending"]["revisions"] = undone.map(revision_json).collect();
 }
 
 /// If the fleet leaves the group to another program, such as keepalived: the machines known to have its addresses.
@@ -113,8 +121,8 @@ fn listed_changes(revision: &RevisionSummary) -> Vec<String> {
     lines
 }
 
-/// Adds to each service of [`fleet_json`] what the status lacks: its pool, whether its pools have health checks, and
-/// the downtime of its real servers.
+/// Adds to each service of [`fleet_json`] what the status lacks: its pool, whether its pools have health checks,
+/// the downtime of its real servers, and which of them are forced down.
 pub(super) fn add_pool_details(fleet: &mut Value, status: &StatusResponse, state: &State) {
     let document = state.declared_document();
     let (pools, outages) = (PoolIndex::new(document), Outages::new(state));
@@ -132,6 +140,9 @@ pub(super) fn add_pool_details(fleet: &mut Value, status: &StatusResponse, state
             let is_checked = pools.get(pool).is_some_and(|it| !it.checks.is_empty());
             details.push(json!({ "name": pool, "size": servers.len(), "checked": is_checked }));
             for (server, row) in servers.iter().zip(rows.by_ref().filter_map(Value::as_array_mut)) {
+                if is_forced_down(server, state) {
+                    row[3] = FORCED_DOWN.into();
+                }
                 row.extend(outages.downtime(pool, server).map(|it| json!(it)));
             }
         }
@@ -139,11 +150,19 @@ pub(super) fn add_pool_details(fleet: &mut Value, status: &StatusResponse, state
     }
 }
 
+fn is_forced_down(server: &RealServerStatus, state: &State) -> bool {
+    let verdict = |address: SocketAddr| {
+        Some(state.overridden(&RealServer::new(address.ip(), address.port(), 1))?.verdict)
+    };
+    server.serving_state() == Some(RealServerState::Drained)
+        && server.address.parse().ok().and_then(verdict) == Some(Verdict::Down)
+}
+
 fn route_state(it: &DirectorRoute) -> &'static str {
     it.route().map_or("unknown", |route| route.effective().name())
 }
 
-/// The status has no state for a past time, or for a director that has only routed VIP groups.
+/// The status has no state for a director that has only routed VIP groups.
 fn state_label<'a>(status: &StatusResponse, node: &'a NodeStatus) -> &'a str {
     let route = |vip: &VipStatus, name: &str| {
         vip.routed.as_ref()?.directors.iter().find(|it| it.director == name).map(route_state)

@@ -76,12 +76,9 @@ pub struct Drain {
 }
 
 impl Drain {
-    /// The words with which the description of a closed drain begins.
-    pub(crate) const CLOSED: &str = "drained and closed";
-
     /// Returns `drained`, or `drained and closed`.
     pub(crate) const fn participle(&self) -> &'static str {
-        if self.closed { Self::CLOSED } else { "drained" }
+        if self.closed { "drained and closed" } else { "drained" }
     }
 }
 

@@ -507,8 +507,7 @@ impl Facts {
     }
 
     /// Like [`Self::held`], for each failover set of `document`.
-    #[must_use]
-    pub fn with_held_sets(document: &Document, is_held: impl Fn(&SetName) -> bool) -> Self {
+    fn with_held_sets(document: &Document, is_held: impl Fn(&SetName) -> bool) -> Self {
         let [unheld, held] = [false, true].map(|held| Arc::new(Self::held(held).holding));
         let in_named_sets =
             document.held().filter(|vip| !vip.failover_set.is_default()).map(|vip| {

@@ -85,42 +85,6 @@ impl Routes {
             Arc::make_mut(&mut self.recorded).retain(|group, _| routed.contains(group));
         }
     }
-
-    /// Returns the routes at the time between `before` and `after`. A route whose events were evicted counts as a
-    /// backup.
-    pub(super) fn reconstruct_before(&self, before: &[&Event], after: &[&Event]) -> Self {
-        let has_evicted_events = before.first().is_some_and(|first| first.number > 1);
-        let unrecorded =
-            if has_evicted_events { Announcement::Spare } else { Announcement::Withdrawn };
-        let mut past: BTreeMap<_, _> =
-            reported_announcements(after).map(|(key, _)| (key, unrecorded)).collect();
-        for (key, announcement) in reported_announcements(before) {
-            past.entry(key).and_modify(|it| *it = announcement);
-        }
-        let mut recorded = BTreeMap::clone(&self.recorded);
-        for ((group, director), announcement) in past {
-            let route = Route { announcement, ..Route::default() };
-            recorded
-                .entry(group.to_owned())
-                .or_default()
-                .insert(director.to_owned(), RecordedRoute { route, since: 0 });
-        }
-        Self { recorded: Arc::new(recorded), drains: BTreeMap::new() }
-    }
-}
-
-/// Returns the announcements that `events` report, by group and director.
-fn reported_announcements<'a>(
-    events: &'a [&'a Event],
-) -> impl Iterator<Item = ((&'a str, &'a str), Announcement)> {
-    events.iter().flat_map(|event| {
-        let announcement =
-            Announcement::ALL.into_iter().find(|it| route_event_kind(*it) == event.kind);
-        event
-            .target
-            .split(", ")
-            .filter_map(move |group| Some(((group, event.node.as_str()), announcement?)))
-    })
 }
 
 pub(super) const fn route_event_kind(announcement: Announcement) -> Kind {

@@ -39,7 +39,6 @@ fn web_ui_shows_a_drain_and_a_failover_and_can_replay_history() {
     browser.open(&url);
     browser.wait_for_text("This browser is not logged in");
     assert!(!browser.text().contains("lvs-1"), "{}", browser.text());
-    browser.open("about:blank");
     browser.open(login["link"].as_str().expect("there is a link"));
     browser.wait_for_text(&VIP.to_string());
     assert_eq!(
@@ -83,6 +82,8 @@ fn web_ui_shows_a_drain_and_a_failover_and_can_replay_history() {
     });
     browser.save_screenshot("failover-1280");
     assert_eq!(browser.accessibility_violations(), [""; 0]);
+    browser.show_past("the VIPs moved from lvs-1 to lvs-2");
+    assert_eq!(browser.director_states(), ["lvs-1 unreachable", "lvs-2 holder"]);
 
     // The slider shows the state before the failover, and Escape returns to the present.
     let rewind_script = format!(

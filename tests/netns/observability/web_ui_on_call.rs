@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use lvsmesh_tests::Lab;
 use lvsmesh_tests::browser::{Browser, Key};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options};
 use lvsmesh_tests::pages::WebServer;
 use lvsmesh_tests::peers::{Instance, Keepalived};
-use lvsmesh_tests::{Lab, timing};
 
 const A: &str = LVS_1.0;
 /// The director whose web UI the browser shows.
@@ -23,7 +23,7 @@ address = "127.0.0.1:80"
 "#;
 
 /// Starts a pair, and a server for the tracked port of each director.
-fn start_pair() -> (Fleet, [WebServer; 2]) {
+pub(super) fn start_pair() -> (Fleet, [WebServer; 2]) {
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT]);
     let servers = [A, B].map(|name| WebServer::start(lab.node(name), 80));
     let options = Options {
@@ -36,41 +36,15 @@ fn start_pair() -> (Fleet, [WebServer; 2]) {
     (Fleet::start_on(lab, &options), servers)
 }
 
-fn document() -> Document {
+pub(super) fn document() -> Document {
     Document { extra_fleet_keys: ", no_quorum: auto".into(), ..Document::vip_only() }
 }
 
-fn log_in(fleet: &Fleet, browser: &Browser, node: &str) {
+pub(super) fn log_in(fleet: &Fleet, browser: &Browser, node: &str) {
     let link = fleet.ctl.run(&["open", "--node", node, "-o", "jsonpath={.link}"]).expect_success();
     browser.resize(1280, 720);
     browser.open(link.trim());
     browser.wait_for_text(&format!("by {node}"));
-}
-
-/// Returns the text of the visible elements that match a CSS selector.
-fn text_of(browser: &Browser, selector: &str) -> String {
-    let script = format!(
-        "return [...document.querySelectorAll({selector:?})]
-            .filter((it) => it.checkVisibility()).map((it) => it.innerText).join('\\n')"
-    );
-    browser.run_script(&script).as_str().expect("the script returns text").to_owned()
-}
-
-/// Waits until the elements have all of `parts`, or without any, until they are gone.
-#[track_caller]
-fn wait_for(browser: &Browser, selector: &str, parts: &[&str]) -> String {
-    let mut text = String::new();
-    let found = timing::poll_until(Duration::from_secs(60), || {
-        text = text_of(browser, selector);
-        let is_shown = parts.iter().all(|part| text.contains(*part));
-        (is_shown && text.is_empty() == parts.is_empty()).then_some(())
-    });
-    assert!(found.is_some(), "expected {parts:?} in {selector}: {text:?}\n{}", browser.text());
-    text
-}
-
-fn click(browser: &Browser, selector: &str) {
-    drop(browser.run_script(&format!("document.querySelector({selector:?}).click()")));
 }
 
 fn type_filter(browser: &Browser, text: &str) {
@@ -87,7 +61,7 @@ fn check_and_save(browser: &Browser, name: &str) {
         browser.run_script("return document.querySelectorAll('img, b:not(.rate b)').length"),
         0
     );
-    let text = text_of(browser, "body, dialog");
+    let text = browser.text_of("body, dialog");
     assert!(["undefined", "NaN", "null"].iter().all(|it| !text.contains(it)), "{name}: {text}");
     for (view, width, is_dark) in [("390", 390, false), ("dark", 1280, true), ("1280", 1280, false)]
     {
@@ -116,41 +90,45 @@ fn web_ui_shows_a_migration_a_pending_rollback_an_outage_and_the_other_director(
 
     // The VIP is shown where keepalived has it, although the other director has the lease.
     let row = |name: &str| format!("tr[data-director={name}]");
-    wait_for(&browser, "#word .odd", &["Left to another router."]);
-    wait_for(&browser, &row(A), &[&VIP.to_string(), "by another program"]);
-    assert!(!wait_for(&browser, &row(B), &["yielding"]).contains(&VIP.to_string()));
-    assert_eq!(text_of(&browser, "#word .bad, #filter"), "");
+    browser.wait_for("#word .odd", &["Left to another router."]);
+    browser.wait_for(&row(A), &[&VIP.to_string(), "by another program"]);
+    assert!(!browser.wait_for(&row(B), &["yielding"]).contains(&VIP.to_string()));
+    assert_eq!(browser.text_of("#word .bad, #filter"), "");
     check_and_save(&browser, "migration");
     keepalived.stop();
-    wait_for(&browser, "#word", &["Serving."]);
+    browser.wait_for("#word", &["Serving."]);
 
     let changed = Document { advert_interval: "2s", ..document() }.to_yaml();
     let _applied =
         fleet.ctl.apply(&changed, &["--confirm-within", "1h", "-m", MARKUP]).expect_success();
     let commands = ["lvsctl confirm 2", "lvsctl rollback --pending 2"];
-    wait_for(&browser, "#pending", &["rolled back to revision 1 in ", " min, at ", MARKUP]);
-    wait_for(&browser, "#pending .command", &commands);
-    wait_for(&browser, "#pending .changes", &["advert_interval"]);
-    wait_for(&browser, "#events [data-kind=change]", &[MARKUP, "advert_interval"]);
+    browser.wait_for("#pending", &["rolled back to revision 1 in ", " min, at ", MARKUP]);
+    browser.wait_for("#pending .command", &commands);
+    browser.wait_for("#pending .changes", &["advert_interval"]);
+    browser.wait_for("#events [data-kind=change]", &[MARKUP, "advert_interval"]);
     check_and_save(&browser, "pending");
-    let _confirmed = fleet.ctl.run(&["confirm", "2"]).expect_success();
-    wait_for(&browser, "#pending", &[]);
+    let changed = Document { advert_interval: "3s", ..document() }.to_yaml();
+    let _applied =
+        fleet.ctl.apply(&changed, &["--confirm-within", "1h", "-m", "slower"]).expect_success();
+    browser.wait_for("#pending", &["Revisions 2 to 3 will", MARKUP, "slower", "lvsctl confirm 3"]);
+    let _confirmed = fleet.ctl.run(&["confirm", "3"]).expect_success();
+    browser.wait_for("#pending", &[]);
 
     // With HAProxy dead everywhere, nothing in a node's details is good news.
     drop(servers);
-    wait_for(&browser, "#word .bad", &["May be down."]);
-    click(&browser, &format!("button[data-node={A}]"));
+    browser.wait_for("#word .bad", &["May be down."]);
+    browser.click(&format!("button[data-node={A}]"));
     let url = format!("https://{}:7403", LVS_1.1);
     let details =
-        wait_for(&browser, "dialog", &["Clients may already get no answer", "failing", &url]);
+        browser.wait_for("dialog", &["Clients may already get no answer", "failing", &url]);
     assert!(!details.contains("stay available") && !details.contains("No outage"), "{details}");
     check_and_save(&browser, "outage");
     browser.press(Key::Escape);
 
     fleet.kill(B);
-    wait_for(&browser, "#elsewhere", &[&format!("lvsctl open --node {A}")]);
+    browser.wait_for("#elsewhere", &[&format!("lvsctl open --node {A}")]);
     check_and_save(&browser, "disconnected");
-    click(&browser, "#elsewhere a");
+    browser.click("#elsewhere a");
     browser.wait_for_text(&format!("seen by {A}"));
 }
 
@@ -183,18 +161,18 @@ services:
     // The node that serves the page has to ask the leader for the results.
     let leader = fleet.ctl.status().unwrap().leader;
     log_in(&fleet, &browser, if leader == A { B } else { A });
-    wait_for(&browser, "#causes", &["revision 2 by", "lvsctl rollback"]);
-    wait_for(&browser, "#events .changes", &["pools/web: added", "more: see lvsctl history"]);
+    browser.wait_for("#causes", &["revision 2 by", "lvsctl rollback"]);
+    browser.wait_for("#events .changes", &["pools/web: added", "more: see lvsctl history"]);
 
-    click(&browser, "[data-pool=db] button");
-    wait_for(&browser, "dialog", &["in service db", "tcp passed", "None in the recent events"]);
+    browser.click("[data-pool=db] button");
+    browser.wait_for("dialog", &["in service db", "tcp passed", "None in the recent events"]);
     drop(flapping);
-    wait_for(&browser, "dialog", &["tcp failed", "refused", "Down since"]);
-    wait_for(&browser, "[data-pool=db]", &["down for"]);
+    browser.wait_for("dialog", &["tcp failed", "refused", "Down since"]);
+    browser.wait_for("[data-pool=db]", &["down for"]);
     let _recovered = WebServer::start(fleet.lab.node(RS_1.0), 5432);
-    let details = wait_for(&browser, "dialog", &["tcp passed", "in 1 earlier outage"]);
+    let details = browser.wait_for("dialog", &["tcp passed", "in 1 earlier outage"]);
     assert!(!details.contains("Down since"), "{details}");
-    wait_for(&browser, "[data-pool=db] [data-state=serves]", &["weight 1"]);
+    browser.wait_for("[data-pool=db] [data-state=serves]", &["weight 1"]);
     // This kernel may have no IPVS, so the traffic is made up.
     let connections = browser.run_script(&format!(
         "const traffic = {{ directors: {{}}, services: {{ db: [3, 0, 9, 7] }},
@@ -209,30 +187,74 @@ services:
     assert_eq!(connections, serde_json::json!(["3 new/s · 7 open", "7 open · 3 new/s · 9 B/s"]));
     let drain = ["drain", &format!("{server}:5432"), "--yes", "-m", MARKUP];
     let _drained = fleet.ctl.run(&drain).expect_success();
-    wait_for(&browser, "dialog", &["drained", MARKUP]);
+    browser.wait_for("dialog", &["drained", MARKUP]);
     check_and_save(&browser, "server");
     browser.press(Key::Escape);
-    wait_for(&browser, "dialog", &[]);
-    click(&browser, "[data-pool=ssh] button");
-    wait_for(&browser, "dialog", &["Raft role", "in service ssh", "No health check"]);
+    browser.wait_for("dialog", &[]);
+    browser.click("[data-pool=ssh] button");
+    browser.wait_for("dialog", &["Raft role", "in service ssh", "No health check"]);
     browser.press(Key::Escape);
-    wait_for(&browser, "dialog", &[]);
+    browser.wait_for("dialog", &[]);
 
     type_filter(&browser, "MAIL 10.0.0.4");
-    wait_for(&browser, "#filter-count", &["1 of 4 services, 2 of 43 real servers"]);
-    assert_eq!(text_of(&browser, "#services button"), "10.0.0.4:25\n10.0.0.40:25");
+    browser.wait_for("#filter-count", &["1 of 4 services, 2 of 43 real servers"]);
+    assert_eq!(browser.text_of("#services button"), "10.0.0.4:25\n10.0.0.40:25");
+    type_filter(&browser, "fail");
+    browser.wait_for("#services button", &[&format!("{server}:8080")]);
     type_filter(&browser, "down");
-    wait_for(&browser, "#services button", &[&format!("{server}:8080")]);
-    wait_for(&browser, "#filter-count", &["1 of 43 real servers"]);
+    browser.wait_for("#services button", &[&format!("{server}:8080")]);
+    browser.wait_for("#filter-count", &["1 of 43 real servers"]);
     check_and_save(&browser, "filter");
     type_filter(&browser, MARKUP);
-    wait_for(&browser, "#filter-count", &["0 of 4 services"]);
+    browser.wait_for("#filter-count", &["0 of 4 services"]);
     type_filter(&browser, "");
-    wait_for(&browser, "#services h3", &["web", "db", "ssh", "mail"]);
+    browser.wait_for("#services h3", &["web", "db", "ssh", "mail"]);
 
     let without_login =
         "return fetch('/checks?pool=db&server=x', { credentials: 'omit' }).then((it) => it.status)";
     assert_eq!(browser.run_script(without_login), 401);
     let invalid = "return fetch('/checks?pool=none&server=x').then((it) => it.text())";
     assert_eq!(browser.run_script(invalid), "[]");
+}
+
+#[test]
+fn web_ui_keeps_a_large_pool_with_many_failures_readable() {
+    let (fleet, _servers) = start_pair();
+    let _listening: Vec<_> =
+        (9001..=9030).map(|port| WebServer::start(fleet.lab.node(RS_1.0), port)).collect();
+    let server = |port| format!("{{address: {}, port: {port}}}", RS_1.1);
+    let servers: Vec<String> = (9001..=9050).map(server).collect();
+    let pools_and_services = format!(
+        "pools: [{{name: big, real_servers: [{}], check: {{kind: tcp, interval: 2s, retries: 0}}}}]
+services: [{{name: big, vip: web, port: 81, pool: big, forwarding: nat, probe: false}}]
+",
+        servers.join(", ")
+    );
+    let yaml = Document { pools_and_services, ..document() }.to_yaml();
+    let _applied = fleet.ctl.apply(&yaml, &[]).expect_success();
+    let browser = Browser::start(&fleet.lab, fleet.client());
+    log_in(&fleet, &browser, B);
+    browser.wait_for("[data-pool=big] > p", &["50 real servers: 20 down, 30 serving"]);
+    type_filter(&browser, "serving");
+    browser.wait_for("#filter-count", &["30 of 50 real servers"]);
+    browser.wait_for("[data-pool=big] > p", &["20 down"]);
+    type_filter(&browser, "");
+
+    browser.click("[data-pool=big] summary");
+    browser.wait_for(".all", &[":9030"]);
+    drop(browser.run_script("document.querySelector('.all').scrollTop = 200"));
+    let _drained = fleet.ctl.run(&["drain", &format!("{}:9001", RS_1.1)]).expect_success();
+    browser.wait_for("[data-pool=big] > p", &["1 drained"]);
+    assert_eq!(browser.run_script("return document.querySelector('.all').scrollTop"), 200);
+
+    browser.click("#to-events");
+    let events_top = "return document.getElementById('time').getBoundingClientRect().top";
+    assert!(browser.run_script(events_top).as_f64().unwrap() < 360.0);
+    assert!(!browser.text_of("#events").contains("Revision 1"));
+    browser.click("#more");
+    browser.show_past("is drained");
+    browser.wait_for("#events", &["Revision 1"]);
+    browser.wait_for("#causes", &["20 warnings about real servers"]);
+    browser.wait_for("[data-pool=big] > p", &["20 down, 1 drained, 29 unknown"]);
+    check_and_save(&browser, "large-past");
 }

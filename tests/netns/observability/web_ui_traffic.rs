@@ -21,6 +21,7 @@ enum Load {
     /// It is drained, and still has open connections.
     Draining,
     Drained,
+    Down,
 }
 
 /// `card` is a CSS selector. Returns `None` if the card is missing or has another text.
@@ -32,6 +33,7 @@ fn read_load(browser: &Browser, card: &str) -> Option<Load> {
         [rate, "new/s", ..] if rate.parse::<u32>().is_ok() => Some(Load::Busy),
         ["drained,", _, "still", "open"] => Some(Load::Draining),
         ["drained"] => Some(Load::Drained),
+        ["gets", "no", ..] => Some(Load::Down),
         _ => None,
     }
 }
@@ -115,5 +117,17 @@ fn web_ui_shows_traffic_distribution_through_a_drain_and_a_failover() {
     browser.wait_for_text("the VIPs moved from lvs-1 to lvs-2");
     wait_for_loads(&browser, [Load::Idle, Load::Busy], [Load::Drained, Load::Busy]);
     check_and_save(&browser, "failover");
+
+    // The holder, which is also a real server, loses power.
+    lvsctl("undrain rs-1");
+    tell_stage("power-off lvs-2");
+    wait_for_loads(&browser, [Load::Busy, Load::Idle], [Load::Busy, Load::Down]);
+    browser.show_past("the VIPs moved from lvs-2 to lvs-1");
+    assert_eq!(browser.director_states(), ["lvs-1 holder", "lvs-2 unreachable"]);
+    browser.show_past("of pool web is down");
+    browser.wait_for(&format!("[data-at='{}:80'] .load", LVS_2.1), &["down"]);
+    browser.wait_for(&format!("[data-at='{}:80'] .load", RS_1.1), &["unknown"]);
+    assert!(!browser.text().contains("new/s"), "{}", browser.text());
+    browser.save_screenshot("traffic-past-1280");
     machine.stop_with(Signal::SIGTERM);
 }

@@ -170,17 +170,6 @@ fn group_on_another_director_is_a_waiting_move_or_a_split_set() {
 }
 
 #[test]
-fn past_status_has_the_holder_of_each_set() {
-    let (mut fleet, _) = fleet_with(|_| {});
-    let held = Fact::HoldsSet { set: SetName::new("db"), node: LVS_2, why: String::new() };
-    fleet.apply_command(Command::Observed(vec![held]));
-    let status = past_status(&fleet.state, &fleet.state.as_of(1).unwrap(), "lvs-1");
-    assert_eq!(groups(&status), ["web", "db lvs-2"]);
-    assert_eq!([0, 1].map(|index| status.services[index].verdict.as_str()), ["down", "serving"]);
-    assert_eq!(status.warnings[0], "no node held the VIPs of failover set default");
-}
-
-#[test]
 fn director_need_not_reach_the_pools_of_a_set_that_it_may_not_hold() {
     let missed = Differing { count: 1, first: "192.168.3.3:80: refused".into() };
     let view = HealthView { probed: 2, missed, ..HealthView::default() };

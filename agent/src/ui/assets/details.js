@@ -63,19 +63,23 @@ function nodeSections(fleet, node) {
   const state = element(
     "p",
     {},
-    node.director || !node.reachable
+    node.director || !node.reachable || fleet.isPast
       ? stateLabel(fleet, node)
       : element("span", { class: "state good" }, "reachable"),
     stateSince(node) ? element("span", {}, " since ", ...sinceText(stateSince(node), fleet.now)) : "",
   );
-  const identity = [
+  const vips = ["VIPs", addressList(fleet, node)];
+  const servers = serverSections(fleet, (server) => server.node === node.name);
+  if (fleet.isPast) {
+    const recorded = factList([["Reason", node.unready], vips]);
+    return [state, recorded, ...servers, mutedText("The history has no other details.")];
+  }
+  const facts = [
     ["Addresses", node.addresses.join(", ")],
     ["Roles", node.roles.join(", ")],
-    ["VIPs", addressList(fleet, node)],
+    vips,
+    ["Raft role", node.name === fleet.leader ? `${node.raft}, leader` : node.raft],
   ];
-  if (fleet.isPast) return [state, factList(identity), mutedText("The history has no other details.")];
-  const facts = [...identity, ["Raft role", node.name === fleet.leader ? `${node.raft}, leader` : node.raft]];
-  const servers = serverSections(fleet, (server) => server.node === node.name);
   if (!node.reachable) return [state, factList(facts), ...servers, warningSection(fleet, node)];
   facts.push(
     ["Version", node.version],

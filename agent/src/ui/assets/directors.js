@@ -11,6 +11,7 @@ const DIRECTOR_STYLES = {
   standby: ["●", "good"],
   ready: ["●", "good"],
   unreachable: ["✕", "bad"],
+  unknown: ["○", "soft"],
 };
 // Symbol and CSS class of each tracked item result, worst first.
 const RESULT_STYLES = { failing: ["✕", "bad"], pending: ["○", "soft"], passing: ["✓", "good"] };
@@ -137,6 +138,10 @@ export function directorTable(fleet, directors) {
     element("tbody", {}, ...directors.map(row)),
   );
 }
+
+// The history names only the nodes that an event was about.
+export const unrecordedNodes = ({ isPast }) =>
+  isPast ? element("p", { class: "soft" }, "Any other nodes: unknown") : "";
 
 // Lists the candidates that appear neither as a director nor as a service's real server, such as a witness.
 export function otherNodes(fleet, candidates) {

@@ -1,6 +1,6 @@
 // The filter: hides the services, real servers and nodes that lack one of the typed words.
 import { serversOf } from "./servers.js";
-import { STATE_STYLES, pluralize } from "./words.js";
+import { STATE_STYLES, pluralize, setText } from "./words.js";
 
 const MIN_ROWS = 10; // A fleet with fewer nodes and real servers needs no filter.
 
@@ -18,10 +18,10 @@ export function applyFilter(fleet) {
   };
   const services = fleet.services.flatMap((service) => {
     const own = [service.name, service.vip, ...service.listens];
-    const servers = serversOf(service).filter(
-      ({ address, node, pool, state }) =>
-        !words.length || matches(own, address, node, pool?.name, state, STATE_STYLES[state][2]),
-    );
+    const servers = serversOf(service).filter(({ address, node, pool, state }) => {
+      const { label, keywords } = STATE_STYLES[state];
+      return !words.length || matches(own, address, node, pool?.name, state, label, keywords);
+    });
     return servers.length || matches(own, service.verdict) ? [{ service, servers }] : [];
   });
   const nodes = fleet.nodes.filter(({ name, addresses, state }) => matches(name, addresses, state));
@@ -35,9 +35,7 @@ export function applyFilter(fleet) {
   const summary = words.length
     ? counts.map(([shown, all, noun]) => `${shown.toLocaleString("en")} of ${pluralize(all, noun, `${noun}s`)}`)
     : [];
-  const count = document.getElementById("filter-count");
-  // A screen reader announces every replacement.
-  if (count.textContent !== summary.join(", ")) count.textContent = summary.join(", ");
+  setText(document.getElementById("filter-count"), summary.join(", "));
   const isSmall = fleet.nodes.length + countServers(fleet.services) < MIN_ROWS;
   document.getElementById("filter").hidden = isSmall && !words.length;
   return { services, nodes };

@@ -1,6 +1,7 @@
 // The topology view: directors, services, real servers, and the traffic between them.
-import { directorCard, directorTable, groupsOf, otherNodes } from "./directors.js";
+import { directorCard, directorTable, groupsOf, otherNodes, unrecordedNodes } from "./directors.js";
 import { applyFilter, initFilter } from "./filter.js";
+import { serversOf } from "./servers.js";
 import {
   STATE_STYLES,
   formatNumber,
@@ -18,7 +19,13 @@ import {
 const MAX_SERVER_ROWS = 10; // Larger pools are drawn as squares.
 const MAX_DOWN_ROWS = 5; // Servers that are down and still get a row in such a pool.
 const SPARKLINE_SAMPLES = 90; // Three minutes.
-const STATE_ORDER = { down: 0, suspect: 1, drains: 2, serves: 3, idle: 4, "stands-by": 5 };
+const STATE_ORDER = Object.keys(STATE_STYLES);
+// Symbol and CSS class of a service, by `verdictRank`.
+const VERDICT_STYLES = [
+  ["✕", "bad"],
+  ["◐", "odd"],
+  ["●", "good"],
+];
 
 const directors = document.querySelector("#directors > div");
 const services = document.querySelector("#services > div");
@@ -31,6 +38,7 @@ let currentFleet = null,
 export function renderTopology(fleet) {
   currentFleet = fleet;
   const focused = document.activeElement.closest("button.node")?.dataset;
+  const restoreLists = rememberLists();
   const shown = applyFilter(fleet);
   // Beside services, every director stays, because the links start there.
   const hasServices = fleet.services.length > 0,
@@ -40,14 +48,30 @@ export function renderTopology(fleet) {
   directors.replaceChildren(
     ...(hasServices ? nodes.map((node) => directorCard(fleet, node)) : [directorTable(fleet, nodes)]),
     otherNodes(fleet, shown.nodes),
+    unrecordedNodes(fleet),
   );
   const sorted = shown.services.sort((a, b) => verdictRank(a.service) - verdictRank(b.service));
   services.replaceChildren(...sorted.map(serviceRow));
+  restoreLists();
   if (focused) focusButton(focused);
   renderTraffic();
 }
 
-// `traffic` has the rates of the last seconds. It is null for a past time, because no traffic history is kept.
+// Returns a function that gives the new lists of all servers the scroll position and the focus of the current ones.
+function rememberLists() {
+  const parts = () => [...services.querySelectorAll(".all, summary")];
+  const keyOf = (part) => `${part.closest(".pool").dataset.pool} ${part.tagName}`;
+  const saved = new Map(parts().map((part) => [keyOf(part), [part.scrollTop, part === document.activeElement]]));
+  return () => {
+    for (const part of parts()) {
+      const [scrollTop, hadFocus] = saved.get(keyOf(part)) ?? [];
+      if (scrollTop) part.scrollTop = scrollTop;
+      if (hadFocus) part.focus({ preventScroll: true });
+    }
+  };
+}
+
+// `traffic` has the rates of the last seconds. It is null for a past time, and without fresh data.
 export function setTraffic(traffic) {
   currentTraffic = traffic;
   for (const [name, [rate]] of Object.entries(traffic?.services ?? {})) {
@@ -62,54 +86,59 @@ const verdictRank = (service) => ({ down: 0, serving: 2 })[service.verdict] ?? 1
 
 function serviceRow({ service, servers }) {
   const head = element("div", { class: "card", data: { service: service.name, vip: service.vip } });
-  const [symbol, color] = [
-    ["✕", "bad"],
-    ["◐", "odd"],
-    ["●", "good"],
-  ][verdictRank(service)];
   const sparkline = document.createElementNS("http://www.w3.org/2000/svg", "svg");
   sparkline.append(document.createElementNS("http://www.w3.org/2000/svg", "polyline"));
   sparkline.setAttribute("viewBox", "0 0 96 26");
   sparkline.setAttribute("aria-hidden", "true");
   const rate = element("div", { class: "rate" }, element("span", {}, element("b", {}), mutedText("")), sparkline);
-  const status = element("p", { class: color }, `${symbol} ${service.ready} of ${service.total} serving`);
-  if (service.stands_in) status.append(`, sorry pool ${service.stands_in} serves`);
-  else if (service.path && service.verdict !== "down") status.append(...withCodeSpans(`, but ${service.path}`));
-  else if (service.verdict === "unknown" || (service.verdict === "down" && service.ready))
-    status.append(...withCodeSpans(`, but ${service.reason}`));
   head.append(
     element("h3", {}, service.name),
     mutedText(`${service.listens.join(", ")} · ${service.scheduler}`),
     rate,
-    status,
+    currentFleet.isPast ? recordedStatus(service) : liveStatus(service),
     element("p", { class: "soft number load" }),
   );
   return element("article", { class: "service" }, head, poolCard(service, servers));
 }
 
+function liveStatus(service) {
+  const [symbol, color] = VERDICT_STYLES[verdictRank(service)];
+  const status = element("p", { class: color }, `${symbol} ${service.ready} of ${service.total} serving`);
+  if (service.stands_in) status.append(`, sorry pool ${service.stands_in} serves`);
+  else if (service.path && service.verdict !== "down") status.append(...withCodeSpans(`, but ${service.path}`));
+  else if (service.verdict === "unknown" || (service.verdict === "down" && service.ready))
+    status.append(...withCodeSpans(`, but ${service.reason}`));
+  return status;
+}
+
+function recordedStatus(service) {
+  const [symbol, color] = service.reason ? VERDICT_STYLES[verdictRank(service)] : ["○", "soft"];
+  return element("p", { class: color }, `${symbol} `, ...withCodeSpans(service.reason || "unknown"));
+}
+
+// Counts all real servers of the service by state, whatever the filter hides.
+function poolSummary(service) {
+  const servers = serversOf(service);
+  const counts = Object.entries(STATE_STYLES).flatMap(([state, { label, counted }]) => {
+    const number = servers.filter((server) => server.state === state).length;
+    return number ? [`${number === servers.length ? "all" : number} ${counted ?? label}`] : [];
+  });
+  return `${pluralize(servers.length, "real server", "real servers")}: ${counts.join(", ")}`;
+}
+
 function poolCard(service, servers) {
-  servers.sort((a, b) => STATE_ORDER[a.state] - STATE_ORDER[b.state]);
+  servers.sort((a, b) => STATE_ORDER.indexOf(a.state) - STATE_ORDER.indexOf(b.state));
   const card = element("div", { class: "card pool", data: { pool: service.name } });
+  const summary = poolSummary(service);
+  const isFiltered = servers.length < service.servers.length;
+  if (isFiltered || servers.length > MAX_SERVER_ROWS) card.append(element("p", {}, summary));
+  if (service.has_unrecorded_servers) card.append(element("p", { class: "soft" }, "Discovered real servers: unknown"));
   if (servers.length <= MAX_SERVER_ROWS) {
     card.append(element("div", { class: "rows" }, ...servers.map((server) => realServerRow(server, true))));
-    if (!servers.length) card.append(mutedText(service.servers.length ? "No real server matches" : "No real servers"));
+    if (!servers.length && !service.has_unrecorded_servers)
+      card.append(mutedText(service.servers.length ? "No real server matches" : "No real servers"));
     return card;
   }
-  const states = Object.keys(STATE_ORDER)
-    .map((state) => [state, servers.filter((server) => server.state === state).length])
-    .filter(([, number]) => number);
-  const summary =
-    states.length === 1 && states[0][0] === "serves"
-      ? `${pluralize(servers.length, "real server", "real servers")}, all serve`
-      : `${pluralize(servers.length, "real server", "real servers")}: ${states
-          .map(
-            ([state, number]) =>
-              `${number} ${STATE_STYLES[state][2]
-                .replace("gets", "get")
-                .replace("has", "have")
-                .replace(/^(serve|drain|stand)s/, "$1")}`,
-          )
-          .join(", ")}`;
   const squares = element("div", {
     class: `squares ${servers.length > 200 ? "many" : ""}`,
     role: "img",
@@ -119,14 +148,13 @@ function poolCard(service, servers) {
     ...servers.map((server) =>
       element("i", {
         class: server.state,
-        title: `${server.node || server.address} ${STATE_STYLES[server.state][2]}`,
+        title: `${server.node || server.address} ${STATE_STYLES[server.state].label}`,
         data: { at: server.address },
       }),
     ),
   );
-  const down = servers.filter((server) => server.state === "down");
+  const down = servers.filter((server) => STATE_STYLES[server.state].color === "bad");
   card.append(
-    element("p", {}, summary),
     element("div", { class: "rows" }, ...down.slice(0, MAX_DOWN_ROWS).map((server) => realServerRow(server, false))),
     squares,
   );
@@ -139,7 +167,7 @@ function poolCard(service, servers) {
   const details = element(
     "details",
     { open: expandedServices.has(service.name) },
-    element("summary", {}, `All ${servers.length} in a list`),
+    element("summary", {}, isFiltered ? `The ${servers.length} that match` : `All ${servers.length} in a list`),
     list,
   );
   const fillList = () =>
@@ -158,14 +186,15 @@ function poolCard(service, servers) {
 }
 
 function realServerRow(server, hasLink) {
-  const [symbol, color, label] = STATE_STYLES[server.state];
+  const { symbol, color, label } = STATE_STYLES[server.state];
   const downSince = server.downtime?.since;
+  const facts = [server.node && server.address, server.weight !== null && `weight ${server.weight}`];
   const name = element(
     "span",
     {},
     server.node ? nodeButton(server.node) : serverButton(server.address),
     " ",
-    mutedText(`${server.node ? `${server.address} · ` : ""}weight ${server.weight}`),
+    mutedText(facts.filter(Boolean).join(" · ")),
     downSince ? element("span", { class: "soft" }, " · down for ", elapsedSince(downSince)) : "",
   );
   const row = element("div", {

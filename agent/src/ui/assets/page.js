@@ -1,86 +1,155 @@
 // Entry point of the web UI: logs in, subscribes to the event stream, and renders the fleet's status.
+//
+// Handlers only change the variables below. `render` derives the whole page from them, so the order of clicks and
+// messages cannot leave anything behind.
 import { closeDetails, initDetails, renderDetails, setDetailsTraffic } from "./details.js";
 import { setTraffic, renderTopology } from "./flow.js";
-import { renderDisconnected, renderOtherWebUis, renderPending, renderSummary } from "./summary.js";
-import { clearEvents, initTimeline, addEvents, hasUncommittedEventsUntil, setCurrentTime } from "./time.js";
-import { elapsedSince, formatExactTime, setClock } from "./words.js";
+import { renderOtherWebUis, renderPending, renderSummary, renderUnknownState } from "./summary.js";
+import { addEvents, initTimeline, resetTimeline, setCurrentTime } from "./time.js";
+import { REQUEST_TIMEOUT_MS, elapsedSince, formatExactTime, setClock, setText } from "./words.js";
 
 const STALE_AFTER_MS = 8000; // The agent sends a message every two seconds.
+const GIVE_UP_AFTER_MS = 15000; // A machine that loses power does not close its connections.
+const RETRY_AFTER_MS = 2000;
 const MAX_OTHER_WEB_UIS = 5;
 
 const byId = (id) => document.getElementById(id);
-let liveFleet = null; // The latest state, also while a past time is shown.
 const webUis = new Map(); // URLs by node name. An unreachable node reports none, but may be the one that survives.
-let selectedTime = null; // Null in the live view.
-let lastMessageAt = 0,
-  stream = null;
+let liveFleet = null; // The latest state, also while a past time is shown.
+let past = null; // The selected time `at` and its `request`, then also its `fleet` or an `error`.
+let isLoggedOut = false,
+  isStale = false,
+  lastMessageAt = 0,
+  stream = null,
+  reconnectAt = 0;
 
 // The token is in the URL fragment, which is not sent to servers, so a link preview cannot consume it.
-async function login() {
+async function loginAndConnect() {
   const token = location.hash.slice(1);
-  if (!token) return;
-  history.replaceState(null, "", "/");
-  const response = await fetch("/login", { method: "POST", body: token });
-  if (!response.ok) byId("refused").textContent = await response.text();
+  if (token) {
+    history.replaceState(null, "", "/");
+    try {
+      const response = await fetch("/login", { method: "POST", body: token });
+      byId("refused").textContent = await response.text();
+    } catch {
+      byId("refused").textContent = "The node did not answer. Open the link again.";
+    }
+  }
+  openStream();
 }
 
 function openStream() {
   stream?.close();
   stream = new EventSource("/stream");
+  reconnectAt = Date.now() + GIVE_UP_AFTER_MS;
   const on = (name, handle) =>
     stream.addEventListener(name, (event) => {
       lastMessageAt = Date.now();
+      reconnectAt = lastMessageAt + GIVE_UP_AFTER_MS;
       handle(JSON.parse(event.data));
     });
   on("fleet", (fleet) => {
+    const affectsPage = past === null || isStale;
     liveFleet = fleet;
+    isLoggedOut = isStale = false;
     for (const { name, reachable, web_ui: url } of fleet.nodes) if (reachable) webUis.set(name, url);
-    if (selectedTime === null) renderFleet(fleet);
+    setCurrentTime(fleet.now);
+    if (affectsPage) render();
   });
   on("traffic", (traffic) => {
+    liveFleet.now = traffic.now;
     setCurrentTime(traffic.now);
-    if (liveFleet) liveFleet.now = traffic.now;
-    if (selectedTime === null) {
-      setClock(traffic.now);
-      setTraffic(traffic);
-      setDetailsTraffic(traffic);
-    }
-    updateStaleness();
+    setStale(false);
+    if (past !== null) return;
+    setClock(traffic.now);
+    showTraffic(traffic);
   });
-  on("past", ({ events, uncommitted, since, all: isFullHistory }) => {
-    if (isFullHistory) clearEvents();
-    addEvents(events, uncommitted, since);
-  });
+  on("past", addEvents);
   stream.addEventListener("error", handleStreamError);
 }
 
 // EventSource does not expose the HTTP status, so a separate request checks whether the browser is logged in.
-async function handleStreamError() {
-  updateStaleness();
-  if (stream.readyState !== EventSource.CLOSED) return;
-  const response = await fetch("/who").catch(() => null);
-  const isLoggedOut = response?.status === 401;
-  byId("login").hidden = !isLoggedOut;
-  for (const id of ["wrong", "flow", "time"]) byId(id).hidden = isLoggedOut || (id === "time" && !liveFleet);
-  if (isLoggedOut) {
-    closeDetails();
-    byId("pending").hidden = true;
-    renderDisconnected("Not logged in.");
-    byId("seen").textContent = "";
+async function handleStreamError({ target: failedStream }) {
+  failedStream.close();
+  reconnectAt = Date.now() + GIVE_UP_AFTER_MS;
+  setStale(true);
+  const response = await fetch("/who", { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) }).catch(() => null);
+  if (stream !== failedStream) return;
+  if (response?.status !== 401) {
+    reconnectAt = Date.now() + RETRY_AFTER_MS;
+    return;
   }
-  setTimeout(openStream, isLoggedOut ? 30000 : 2000);
+  isLoggedOut = true;
+  liveFleet = past = null;
+  resetTimeline();
+  closeDetails();
+  render();
 }
 
-function updateStaleness() {
-  const isStale = liveFleet !== null && Date.now() - lastMessageAt > STALE_AFTER_MS;
-  if (isStale === document.body.classList.contains("silent")) return;
-  document.body.classList.toggle("silent", isStale);
-  renderOtherWebUis(isStale ? otherWebUis() : []);
-  if (isStale)
-    renderDisconnected(
-      `No data from ${liveFleet.node} since ${formatExactTime(lastMessageAt, Date.now())}. Reconnecting.`,
-    );
-  else if (selectedTime === null) renderFleet(liveFleet);
+function watchStream() {
+  if (Date.now() - lastMessageAt > STALE_AFTER_MS) setStale(true);
+  if (Date.now() >= reconnectAt) openStream();
+}
+
+function setStale(value) {
+  if (isStale === value) return;
+  isStale = value;
+  render();
+}
+
+// Shows the fleet at the time `at`, or the present if that is null.
+async function selectTime(at) {
+  past?.request.abort();
+  const selection = at === null ? null : { at, request: new AbortController() };
+  past = selection;
+  render();
+  if (selection === null) return;
+  try {
+    const signal = AbortSignal.any([selection.request.signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]);
+    const response = await fetch(`/then?at=${Math.round(at)}`, { signal });
+    if (response.ok) selection.fleet = { ...(await response.json()), isPast: true };
+    else selection.error = (await response.text()) || `The node answered with status ${response.status}.`;
+  } catch {
+    selection.error = "The node did not answer.";
+  }
+  if (past === selection) render();
+}
+
+function showTraffic(traffic) {
+  setTraffic(traffic);
+  setDetailsTraffic(traffic);
+}
+
+function render() {
+  const fleet = past ? past.fleet : liveFleet;
+  const staleNotice =
+    isStale && liveFleet
+      ? `No data from ${liveFleet.node} since ${formatExactTime(lastMessageAt, Date.now())}. Reconnecting.`
+      : "";
+  document.body.classList.toggle("silent", staleNotice !== "");
+  document.body.classList.toggle("past", past !== null);
+  document.body.classList.toggle("waiting", liveFleet === null);
+  document.body.classList.toggle("without-fleet", !fleet);
+  byId("login").hidden = !isLoggedOut;
+  byId("fleet").textContent = liveFleet?.fleet ?? "lvsmesh";
+  for (const notice of document.querySelectorAll(".stale")) setText(notice, staleNotice);
+  renderOtherWebUis(staleNotice ? otherWebUis() : []);
+  renderSelectedTime();
+  if (past || isStale) showTraffic(null);
+  if (fleet) renderFleet(fleet);
+  if (isLoggedOut) renderUnknownState("Not logged in.");
+  else if (staleNotice) renderUnknownState(`No data from ${liveFleet.node}.`);
+  else if (!fleet) renderUnknownState(past ? "State unknown." : "Connecting …");
+}
+
+function renderSelectedTime() {
+  byId("then").hidden = past === null;
+  if (past === null) return;
+  const time = formatExactTime(past.at, liveFleet.now);
+  byId("retry").hidden = !past.error;
+  if (past.fleet) setText(byId("then-when"), `This was the fleet at ${time}.`);
+  else if (past.error) setText(byId("then-when"), `Cannot show the fleet at ${time}. ${past.error}`);
+  else setText(byId("then-when"), `Loading the fleet at ${time} …`);
 }
 
 // Returns [name, URL] of other nodes with a web UI, directors first.
@@ -91,14 +160,11 @@ function otherWebUis() {
 }
 
 function renderFleet(fleet) {
-  document.body.classList.remove("waiting");
-  byId("login").hidden = true;
-  byId("flow").hidden = byId("wrong").hidden = false;
-  byId("fleet").textContent = fleet.fleet;
   setClock(fleet.now);
   const { number, author, at, message } = fleet.revision;
+  const age = fleet.isPast ? "earlier" : "ago";
   const revision = number
-    ? [`Revision ${number} by ${author}, `, elapsedSince(at), ` ago${message && `: ${message}`}`]
+    ? [`Revision ${number} by ${author}, `, elapsedSince(at), ` ${age}${message && `: ${message}`}`]
     : [];
   byId("seen").replaceChildren(...revision, `${number ? " · seen" : "Seen"} by ${fleet.node}`);
   renderSummary(fleet);
@@ -108,22 +174,10 @@ function renderFleet(fleet) {
 }
 
 initDetails();
-initTimeline(async (at) => {
-  selectedTime = at;
-  document.body.classList.toggle("past", at !== null);
-  byId("then").hidden = at === null;
-  if (at === null) return renderFleet(liveFleet);
-  const caveats = [
-    liveFleet.services.length ? " Traffic history is not kept." : "",
-    hasUncommittedEventsUntil(at) ? " Uncommitted events are not included." : "",
-  ];
-  byId("then-when").textContent = `This was the fleet at ${formatExactTime(at, liveFleet.now)}.${caveats.join("")}`;
-  const response = await fetch(`/then?at=${Math.round(at)}`);
-  // The slider may have moved during the request.
-  if (selectedTime !== at || !response.ok) return;
-  setTraffic(null);
-  renderFleet({ ...(await response.json()), isPast: true });
-});
-setInterval(updateStaleness, 1000);
-await login();
-openStream();
+initTimeline(selectTime);
+byId("retry").addEventListener("click", () => selectTime(past.at));
+byId("to-top").addEventListener("click", () => scrollTo(0, 0));
+// Opening a login link in this tab changes only the fragment, so the page is not loaded again.
+addEventListener("hashchange", loginAndConnect);
+await loginAndConnect();
+setInterval(watchStream, 1000);

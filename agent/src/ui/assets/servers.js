@@ -1,5 +1,6 @@
 // The details of real servers: state, connections, last health check and downtime.
 import {
+  REQUEST_TIMEOUT_MS,
   STATE_STYLES,
   elapsedSince,
   element,
@@ -41,10 +42,10 @@ export function serverSections(fleet, isSelected) {
 }
 
 function serverSection(fleet, service, { address, weight, state, reason, downtime, pool }) {
-  const [, color, label] = STATE_STYLES[state];
+  const { color, label } = STATE_STYLES[state];
   const facts = [
     ["State", element("div", {}, element("span", { class: color }, label), reason && element("p", {}, reason))],
-    ["Weight", String(weight)],
+    ["Weight", String(weight ?? "unknown")],
   ];
   if (pool) {
     const url = `/checks?${new URLSearchParams({ pool: pool.name, server: address })}`;
@@ -70,7 +71,7 @@ function downtimeText(downtime, now) {
   );
 }
 
-// Fetches the check results of the sections in `parent`. `traffic` is null for a past time.
+// Fetches the check results of the sections in `parent`. `traffic` is null if it is unknown.
 export function refreshServerSections(parent, traffic = currentTraffic) {
   currentTraffic = traffic;
   const urls = new Set([...parent.querySelectorAll(".checks")].map(({ dataset }) => dataset.url));
@@ -78,7 +79,7 @@ export function refreshServerSections(parent, traffic = currentTraffic) {
   for (const url of urls) {
     if (requestedUrls.has(url)) continue;
     requestedUrls.add(url);
-    fetch(url)
+    fetch(url, { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) })
       .then((response) => response.json())
       .catch(() => null)
       .then((results) => {

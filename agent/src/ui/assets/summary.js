@@ -1,14 +1,16 @@
 // The top of the page: whether clients are served, and each cause of trouble with its consequences and next step.
 import { changeList, element, formatExactTime, pluralize, remainingUntil, webUiLink, withCodeSpans } from "./words.js";
 
-// CSS class, present title and past title of each fleet state.
+// CSS class and title of each fleet state.
 const FLEET_STATES = {
-  serving: ["good", "Serving.", "Was serving."],
-  degraded: ["odd", "Serving, degraded.", "Was serving, degraded."],
-  down: ["bad", "Outage.", "Outage."],
-  unknown: ["bad", "May be down.", "May have been down."],
-  empty: ["", "No VIP groups yet.", "No VIP groups yet."],
+  serving: ["good", "Serving."],
+  degraded: ["odd", "Serving, degraded."],
+  down: ["bad", "Outage."],
+  unknown: ["bad", "May be down."],
+  empty: ["", "No VIP groups yet."],
 };
+const PAST_STATES = { down: FLEET_STATES.down, unknown: ["soft", "State unknown."] };
+const MAX_SERVER_CARDS = 3; // More warnings about real servers share one card.
 
 // The fleet cannot verify that another router serves, but that is expected during a migration.
 const AWAITS_TAKEOVER = ["odd", "Left to another router."];
@@ -33,16 +35,15 @@ export function renderSummary(fleet) {
   );
   const notes = allNotes.filter((note) => !hints.includes(note));
   const hasOutage = warnings.some(({ weight }) => weight === "outage");
-  const [color, title, pastTitle] = fleet.awaits_takeover
-    ? AWAITS_TAKEOVER
-    : (FLEET_STATES[state] ?? FLEET_STATES.unknown);
+  const states = fleet.isPast ? PAST_STATES : FLEET_STATES;
+  const [color, title] = fleet.awaits_takeover ? AWAITS_TAKEOVER : (states[state] ?? states.unknown);
   setTitle(
-    [hasOutage ? "bad" : color, fleet.isPast ? pastTitle : title],
+    [hasOutage ? "bad" : color, title],
     warnings.length ? [hasOutage ? "bad" : "odd", `${pluralize(warnings.length, "warning", "warnings")}.`] : undefined,
   );
   byId("word").dataset.state = state;
   byId("headline").replaceChildren(...withCodeSpans(headline));
-  byId("causes").replaceChildren(...[...hints, ...warnings].map(causeItem));
+  byId("causes").replaceChildren(...hints.map(causeItem), ...warningItems(warnings));
   byId("notes").hidden = !notes.length;
   byId("notes").querySelector("summary").textContent = pluralize(notes.length, "note", "notes");
   byId("notes")
@@ -50,12 +51,29 @@ export function renderSummary(fleet) {
     .replaceChildren(...notes.map(causeItem));
 }
 
-// Shows the revision that is rolled back unless it is confirmed.
-export function renderPending({ pending, revision, quorum, now }) {
+function warningItems(warnings) {
+  const isAboutServers = ({ weight, what }) => weight !== "outage" && /^(\d+ )?real servers? /.test(what);
+  const merged = warnings.filter(isAboutServers);
+  if (merged.length <= MAX_SERVER_CARDS) return warnings.map(causeItem);
+  const card = element(
+    "details",
+    { id: "server-warnings", open: byId("server-warnings")?.open ?? false },
+    element("summary", { class: "what" }, `${merged.length} warnings about real servers`),
+    element("ul", {}, ...merged.map(({ what }) => element("li", {}, ...withCodeSpans(what)))),
+  );
+  return [
+    ...warnings.filter((warning) => !isAboutServers(warning)).map(causeItem),
+    element("li", { class: "cause trouble" }, card, nextStepLine(merged[0])),
+  ];
+}
+
+// Shows the revisions that are rolled back unless they are confirmed.
+export function renderPending({ pending, quorum, now }) {
   byId("pending").hidden = !pending;
   if (!pending) return;
-  const { revision: number, back_to: backTo, deadline } = pending;
-  const { author, message, changes } = revision;
+  const { revision: number, back_to: backTo, deadline, revisions } = pending;
+  const [subject, pronoun] =
+    number - backTo > 1 ? [`Revisions ${backTo + 1} to ${number}`, "them"] : [`Revision ${number}`, "it"];
   const step = (label, command) =>
     element(
       "p",
@@ -67,17 +85,18 @@ export function renderPending({ pending, revision, quorum, now }) {
     element(
       "p",
       { class: "what" },
-      `Revision ${number} will be rolled back${backTo ? ` to revision ${backTo}` : ""} `,
+      `${subject} will be rolled back${backTo ? ` to revision ${backTo}` : ""} `,
       ...(quorum
         ? ["in ", remainingUntil(deadline), `, at ${formatExactTime(deadline, now)}`]
         : ["after the fleet has a quorum again"]),
-      ", unless it is confirmed.",
+      `, unless you confirm ${pronoun}.`,
     ),
-    ...(revision.number === number
-      ? [element("p", {}, `By ${author}${message && `: ${message}`}`), changeList(changes)]
-      : []),
-    step("Keep it", `lvsctl confirm ${number}`),
-    step("Undo it", `lvsctl rollback --pending ${number}`),
+    ...revisions.flatMap(({ number: own, author, message, changes }) => [
+      element("p", {}, `Revision ${own} by ${author}${message && `: ${message}`}`),
+      changeList(changes),
+    ]),
+    step(`Keep ${pronoun}`, `lvsctl confirm ${number}`),
+    step(`Undo ${pronoun}`, `lvsctl rollback --pending ${number}`),
   );
 }
 
@@ -97,7 +116,7 @@ export function renderOtherWebUis(entries) {
 }
 
 // Shows that the fleet's state is not known to this page.
-export function renderDisconnected(message) {
+export function renderUnknownState(message) {
   setTitle(["", message]);
   delete byId("word").dataset.state;
   byId("headline").replaceChildren();
@@ -117,23 +136,30 @@ function setTitle(...parts) {
   byId("icon").href = `/${worst ?? "unknown"}.svg`;
 }
 
-function causeItem({ weight, what, consequences, next_step: nextStep, command }) {
-  const item = element("li", { class: `cause ${weight}` }, element("p", { class: "what" }, ...withCodeSpans(what)));
-  if (consequences.length)
-    item.append(element("ul", {}, ...consequences.map((line) => element("li", {}, ...withCodeSpans(line)))));
-  if (nextStep || command)
-    item.append(
-      element(
-        "p",
-        { class: "next" },
-        element("span", { class: "label" }, "Next"),
-        element(
-          "span",
-          {},
-          nextStep && element("span", {}, ...withCodeSpans(nextStep)),
-          command && element("code", { class: "command" }, command),
-        ),
-      ),
-    );
-  return item;
+function causeItem(cause) {
+  const { weight, what, consequences } = cause;
+  return element(
+    "li",
+    { class: `cause ${weight}` },
+    element("p", { class: "what" }, ...withCodeSpans(what)),
+    consequences.length
+      ? element("ul", {}, ...consequences.map((line) => element("li", {}, ...withCodeSpans(line))))
+      : "",
+    nextStepLine(cause),
+  );
+}
+
+function nextStepLine({ next_step: nextStep, command }) {
+  if (!nextStep && !command) return "";
+  return element(
+    "p",
+    { class: "next" },
+    element("span", { class: "label" }, "Next"),
+    element(
+      "span",
+      {},
+      nextStep && element("span", {}, ...withCodeSpans(nextStep)),
+      command && element("code", { class: "command" }, command),
+    ),
+  );
 }

@@ -1,5 +1,13 @@
 // The event timeline, and the slider that selects a past time.
-import { changeList, formatExactTime, formatHourMinute, element, formatEventTime, withCodeSpans } from "./words.js";
+import {
+  changeList,
+  element,
+  formatEventTime,
+  formatExactTime,
+  formatHourMinute,
+  pluralize,
+  withCodeSpans,
+} from "./words.js";
 
 const HOUR = 3600e3;
 const TIME_RANGES = [
@@ -8,7 +16,8 @@ const TIME_RANGES = [
   ["1 week", 168 * HOUR],
   ["all", Infinity],
 ];
-const MAX_LISTED_EVENTS = 14;
+const FIRST_LISTED_EVENTS = 14;
+const MORE_LISTED_EVENTS = 50;
 const MIN_MARK_GAP_PX = 16; // Closer marks are merged.
 // Symbol, CSS class and lane of each event kind. Other kinds are drawn as a dot in the Nodes lane.
 const EVENT_STYLES = {
@@ -44,6 +53,7 @@ let allEvents = [],
   historyStart = 0,
   now = 0,
   rangeLength = null,
+  listLength = FIRST_LISTED_EVENTS,
   selectedTime = null,
   selectTime = () => {};
 
@@ -62,7 +72,7 @@ export function initTimeline(onSelect) {
           data: { length },
           onclick: () => {
             rangeLength = length;
-            renderTimeline();
+            renderAxis();
           },
         },
         name,
@@ -70,8 +80,13 @@ export function initTimeline(onSelect) {
     ),
   );
   slider.addEventListener("input", () =>
-    selectTime(Number(slider.value) >= Number(slider.max) ? null : Number(slider.value)),
+    selectTime(Number(slider.value) >= Number(slider.max) ? null : Math.max(historyStart, Number(slider.value))),
   );
+  byId("more").addEventListener("click", () => {
+    listLength += MORE_LISTED_EVENTS;
+    renderList();
+  });
+  byId("to-events").addEventListener("click", () => byId("time").scrollIntoView());
   byId("back").addEventListener("click", () => selectTime(null));
   byId("earlier").addEventListener("click", () => selectAdjacentEvent(-1));
   byId("later").addEventListener("click", () => selectAdjacentEvent(1));
@@ -79,12 +94,13 @@ export function initTimeline(onSelect) {
     // In a dialog, Escape only closes the dialog.
     if (event.key === "Escape" && selectedTime !== null && !document.querySelector("dialog[open]")) selectTime(null);
   });
-  new ResizeObserver(renderTimeline).observe(byId("lanes"));
+  new ResizeObserver(renderAxis).observe(byId("lanes"));
 }
 
 // Each event is [time, kind, text], and for a revision its changes. `uncommitted` replaces all earlier uncommitted
-// events. `earliest` is the earliest time that can be selected.
-export function addEvents(committed, uncommitted, earliest) {
+// events, and with `all` so does `events` for the others. `since` is the earliest time that can be selected.
+export function addEvents({ events: committed, uncommitted, since, all }) {
+  if (all) allEvents = [];
   const isFirstBatch = allEvents.length === 0;
   const wasListed = (at, text) =>
     allEvents.some((event) => event.uncommitted && event.at === at && event.text === text);
@@ -99,22 +115,19 @@ export function addEvents(committed, uncommitted, earliest) {
       uncommitted: true,
     })),
   ].sort((a, b) => a.at - b.at);
-  historyStart = earliest;
-  byId("time").hidden = allEvents.length === 0;
+  historyStart = since;
   renderTimeline();
 }
 
-export const hasUncommittedEventsUntil = (time) => allEvents.some(({ at, uncommitted }) => uncommitted && at <= time);
-
-export const clearEvents = () => {
+export function resetTimeline() {
   allEvents = [];
-};
+  selectedTime = null;
+  renderTimeline();
+}
 
 export function setCurrentTime(at) {
-  const previous = now;
   now = at;
-  // Marks move slowly, so frequent redraws are unnecessary.
-  if (selectedTime === null && at - previous > 10000) renderTimeline();
+  renderAxis();
 }
 
 function selectAdjacentEvent(direction) {
@@ -126,6 +139,13 @@ function selectAdjacentEvent(direction) {
 }
 
 function renderTimeline() {
+  byId("time").hidden = byId("to-events").hidden = allEvents.length === 0;
+  renderAxis();
+  renderList();
+}
+
+// The lanes and the slider have the same scale.
+function renderAxis() {
   if (!allEvents.length || !now) return;
   // The default range is one day, or one hour if all events fit in it.
   rangeLength ??= TIME_RANGES.find(([, length]) => now - allEvents[0].at < length || length === 24 * HOUR)[1];
@@ -134,11 +154,11 @@ function renderTimeline() {
     toFraction = (at) => (at - rangeStart) / (now - rangeStart);
   for (const button of byId("spans").children)
     button.ariaPressed = String(Number(button.dataset.length) === rangeLength);
-  slider.min = Math.max(rangeStart, historyStart);
+  slider.min = rangeStart;
   slider.max = now;
   slider.value = selectedTime ?? now;
   slider.ariaValueText = selectedTime === null ? "now" : formatExactTime(selectedTime, now);
-  const width = byId("lanes").clientWidth - 78;
+  const width = slider.clientWidth;
   const visible = allEvents.filter(({ at }) => at >= rangeStart);
   const lanes = LANES.filter((name) => visible.some(({ kind }) => laneOf(kind) === name));
   const axis = element("div", { id: "hours", class: "soft number" });
@@ -168,11 +188,17 @@ function renderTimeline() {
     ),
     axis,
   );
-  const recent = allEvents
-    .filter((event) => event.at <= (selectedTime ?? Infinity))
-    .slice(-MAX_LISTED_EVENTS)
-    .reverse();
-  byId("events").replaceChildren(...recent.map(eventRow));
+}
+
+function renderList() {
+  const focusedKey = document.activeElement.closest("#events li")?.dataset.key;
+  const earlier = allEvents.filter((event) => event.at <= (selectedTime ?? Infinity));
+  const rows = earlier.slice(-listLength).reverse().map(eventRow);
+  byId("events").replaceChildren(...rows);
+  const focusedRow = rows.find(({ dataset }) => dataset.key === focusedKey);
+  focusedRow?.querySelector("button")?.focus({ preventScroll: true });
+  byId("more").hidden = rows.length === earlier.length;
+  byId("more").textContent = `Show more (${pluralize(earlier.length - rows.length, "older event", "older events")})`;
 }
 
 const laneOf = (kind) => (EVENT_STYLES[kind] ?? ["", "", "Nodes"])[2];
@@ -217,8 +243,7 @@ const uncommittedTag = () =>
 
 function eventRow(event) {
   const [symbol, color] = EVENT_STYLES[event.kind] ?? ["·", ""];
-  // Past states are reconstructed from committed events only.
-  const isSelectable = event.at >= historyStart && !event.uncommitted;
+  const isSelectable = event.at >= historyStart;
   const when = isSelectable
     ? element(
         "button",
@@ -233,7 +258,7 @@ function eventRow(event) {
     : element("span", { class: "number soft" }, formatEventTime(event.at, now));
   const item = element(
     "li",
-    { class: event.fresh ? "new" : "", data: { kind: event.kind } },
+    { class: event.fresh ? "new" : "", data: { kind: event.kind, key: `${event.at} ${event.text}` } },
     when,
     element("span", { class: color, ariaHidden: "true" }, symbol),
     element(

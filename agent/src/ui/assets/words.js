@@ -1,13 +1,19 @@
 // Formatting and DOM helpers. Names are user input, so they are only ever inserted as text nodes.
 
-// Symbol, CSS class and label of each real server state.
+// A request to a machine that has lost power would otherwise wait for minutes.
+export const REQUEST_TIMEOUT_MS = 10000;
+
+// How each real server state is shown. `counted` follows a number, and the filter also accepts the `keywords`.
 export const STATE_STYLES = {
-  serves: ["●", "good", "serving"],
-  drains: ["◐", "odd", "drained"],
-  suspect: ["?", "odd", "suspect"],
-  down: ["✕", "bad", "gets no traffic"],
-  idle: ["○", "soft", "has weight 0"],
-  "stands-by": ["○", "soft", "standby"],
+  down: { symbol: "✕", color: "bad", label: "gets no traffic", counted: "down", keywords: "failed failing failure" },
+  "was-down": { symbol: "✕", color: "bad", label: "down", keywords: "failed failing failure" },
+  suspect: { symbol: "?", color: "odd", label: "suspect", keywords: "failed failing failure" },
+  "forced-down": { symbol: "✕", color: "odd", label: "forced down", keywords: "override" },
+  drains: { symbol: "◐", color: "odd", label: "drained" },
+  serves: { symbol: "●", color: "good", label: "serving" },
+  idle: { symbol: "○", color: "soft", label: "has weight 0", counted: "with weight 0" },
+  "stands-by": { symbol: "○", color: "soft", label: "standby", counted: "on standby" },
+  unknown: { symbol: "○", color: "soft", label: "unknown" },
 };
 
 export function element(tag, properties, ...children) {
@@ -19,6 +25,11 @@ export function element(tag, properties, ...children) {
   }
   node.append(...children.filter((child) => child !== ""));
   return node;
+}
+
+// Leaves an unchanged text alone, because a screen reader announces every replacement.
+export function setText(node, text) {
+  if (node.textContent !== text) node.textContent = text;
 }
 
 export const mutedText = (text) => element("span", { class: "soft number" }, text);
@@ -76,18 +87,18 @@ export function formatNumber(number) {
 // Formats bytes per second, such as `3.4 MB/s`.
 export const formatByteRate = (bytes) => formatNumber(bytes).replace(/[kMGT]?$/, (unit) => ` ${unit}B/s`);
 
-const dateFormat = (options) => new Intl.DateTimeFormat("en-GB", options);
-const minuteFormat = dateFormat({ hour: "2-digit", minute: "2-digit" });
-const secondFormat = dateFormat({ hour: "2-digit", minute: "2-digit", second: "2-digit" });
+// Times are in UTC, like those in the agents' messages and in the output of `lvsctl`.
+const dateFormat = (options) => new Intl.DateTimeFormat("en-GB", { timeZone: "UTC", ...options });
+const minuteFormat = dateFormat({ hour: "2-digit", minute: "2-digit", timeZoneName: "short" });
+const secondFormat = dateFormat({ hour: "2-digit", minute: "2-digit", second: "2-digit", timeZoneName: "short" });
 const dayFormat = dateFormat({ day: "numeric", month: "short" });
-const isToday = (at, now) => new Date(at).toDateString() === new Date(now).toDateString();
+const dayNumber = (at) => Math.floor(at / 86400e3);
+const dayUnlessToday = (at, now) => (dayNumber(at) === dayNumber(now) ? "" : `${dayFormat.format(at)}, `);
 
-export const formatHourMinute = (at, now) =>
-  isToday(at, now) ? minuteFormat.format(at) : `${dayFormat.format(at)} ${minuteFormat.format(at)}`;
+export const formatHourMinute = (at, now) => dayUnlessToday(at, now) + minuteFormat.format(at);
+export const formatExactTime = (at, now) => dayUnlessToday(at, now) + secondFormat.format(at);
 // Includes seconds only for times within the last hour.
 export const formatEventTime = (at, now) => (now - at < 3600e3 ? secondFormat.format(at) : formatHourMinute(at, now));
-export const formatExactTime = (at, now) =>
-  isToday(at, now) ? secondFormat.format(at) : `${dayFormat.format(at)}, ${secondFormat.format(at)}`;
 
 export function formatDuration(milliseconds) {
   const seconds = Math.floor(Math.max(0, milliseconds) / 1000);
@@ -111,12 +122,11 @@ export function setClock(now) {
   clock = now;
   for (const node of document.querySelectorAll(".elapsed")) {
     const { since, until } = node.dataset;
-    const text = formatDuration(until ? until - clock : clock - since);
-    if (node.textContent !== text) node.textContent = text;
+    setText(node, formatDuration(until ? until - clock : clock - since));
   }
 }
 
-// Returns the nodes for a time and its age, such as `14:02:11 (3 min ago)`.
+// Returns the nodes for a time and its age, such as `14:02:11 UTC (3 min ago)`.
 export const sinceText = (at, now) => [
   element("span", { class: "number" }, formatExactTime(at, now)),
   " ",

@@ -225,7 +225,7 @@ fn each_failover_set_has_its_own_holder_events_alert_and_history() {
     for (unix_ms, expected) in [(2500, None), (3500, Some("b")), (4500, Some("a")), (5500, None)] {
         let past = fleet.state.as_of(unix_ms).unwrap();
         assert_eq!(
-            (past.holder.as_deref(), past.holder_of(&db())),
+            (past.holder_of(&SetName::DEFAULT), past.holder_of(&db())),
             (Some("a"), expected),
             "{unix_ms}"
         );
