@@ -1,8 +1,8 @@
 //! Runs the README's example under constant load, for a test outside the VM. A browser is too slow inside the VM.
 //!
 //! Port 7403 is forwarded to the web UI of `rs-1`. Port 7400 accepts one line per connection: `start-slow-requests`,
-//! `stop-slow-requests`, `power-off NODE`, or the arguments of an `lvsctl` command, whose output it returns. The program
-//! runs until it is killed.
+//! `stop-slow-requests`, `power-off NODE`, or the arguments of an `lvsctl` command, whose output it returns. The
+//! program runs until it is killed.
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -16,8 +16,8 @@ use tokio_rustls::client::TlsStream;
 
 use super::source_address::ProbeSource;
 use super::tcp_self_connect;
-use crate::external_clients::tls::{Encryption, HandshakeError};
 use crate::exhaustion::is_exhaustion;
+use crate::external_clients::tls::{Encryption, HandshakeError};
 
 /// The outcome of one probe. A reason is short, and identical for repeated failures with the same cause.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -108,4 +108,10 @@ fn web_ui_shows_a_drain_and_a_failover_and_can_replay_history() {
     assert_eq!(width, 390, "nothing has to be pushed aside on a telephone");
     browser.save_screenshot("failover-390");
     assert_eq!(browser.accessibility_violations(), [""; 0]);
+
+    // A view of the past has the directors of that time.
+    let _removed = fleet.ctl.run(&["node", "remove", LVS_1.0, "--yes"]).expect_success();
+    browser.wait_for("[data-director=lvs-1]", &[]);
+    browser.show_past("the VIPs moved from lvs-1 to lvs-2");
+    assert_eq!(browser.director_states(), ["lvs-1 unreachable", "lvs-2 holder"]);
 }
