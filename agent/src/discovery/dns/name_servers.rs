@@ -163,8 +163,8 @@ fn no_records_as_none(outcome: Result<Lookup, NetError>) -> Result<Option<Lookup
     }
 }
 
-/// Builds a resolver for one server. With several, the library would believe the fastest, or let a silent one use up the
-/// time of all.
+/// Builds a resolver for one server. With several, the library would believe the fastest, or let a silent one use up
+/// the time of all.
 fn build_resolver(
     address: SocketAddr,
     mut connections: Vec<ConnectionConfig>,

@@ -21,6 +21,8 @@ Examples:
 /// Preview a document's effect on each kernel and on open connections. Exits with 3 if there are changes.
 ///
 /// Each node computes its own operations. The last line is a command that applies exactly this plan, and fails if the fleet has changed since.
+///
+/// Exits with 6 if the plan may be out of date, because the leader has not confirmed the revision.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Plan {
