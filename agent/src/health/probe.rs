@@ -273,7 +273,6 @@ pub(super) async fn discard_late_failure(
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_core::model::HttpCheck;
     use tokio::net::TcpListener;
 
     use super::*;
@@ -286,13 +285,8 @@ mod tests {
     #[tokio::test]
     async fn request_that_cannot_be_built_does_not_fail_real_server() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let page = Some(HttpCheck { path: "/a b".to_owned(), ..HttpCheck::default() });
-        let with_host = |kind| Check { host: Some("a b".to_owned()), ..Check::new(kind) };
-        let checks = [
-            Check { page, ..Check::new(CheckKind::Http) },
-            with_host(CheckKind::Grpc),
-            with_host(CheckKind::Tls),
-        ];
+        let with_host = |kind| Check { host: Some("a\nb".to_owned()), ..Check::new(kind) };
+        let checks = [CheckKind::Http, CheckKind::Grpc, CheckKind::Tls].map(with_host);
         for check in checks {
             let result = run(&check, listener.local_addr().unwrap(), Duration::from_secs(20)).await;
             assert!(matches!(result, ProbeResult::NotRun(_)), "{:?}: {result:?}", check.kind);

@@ -513,7 +513,7 @@ fn interval() -> impl Strategy<Value = Duration> {
 
 fn check() -> impl Strategy<Value = Check> {
     let timing = (interval(), 10u64..=60_000, 0u32..=100, 10u64..=3_600_000, 1u32..=100);
-    let host = option::of("[a-z][a-z0-9.-]{0,20}");
+    let host = option::of("([a-z0-9]-?[a-z0-9]{0,9}[a-z]\\.)?[a-z]{1,9}");
     let per_kind = (http_settings(), dns_lookup(), udp_exchange());
     (select(&CheckKind::ALL[..]), option::of(1u16..), timing, host, any::<bool>(), per_kind)
         .prop_map(

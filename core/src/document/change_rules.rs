@@ -1,11 +1,13 @@
 //! Rules for every key: a list has a limit, a string is not empty, and a number or duration is in its declared range.
+//! Also, the `host` of an encrypted check is a name that TLS allows.
 //! Stored documents may break them, so they apply only to what a change adds, and never to the log.
 
 use std::collections::BTreeMap;
 
 use super::grammar::out_of_range_message;
+use super::pool::check_path;
 use super::{DOCUMENT, Fault, Key, Kind, Object, Value, encode};
-use crate::model::{Document, text};
+use crate::model::{Check, Document, text};
 
 /// The keys for which an empty string is a value.
 const MAY_BE_EMPTY: [&str; 2] = ["Header.value", "Check.reply"];
@@ -33,7 +35,25 @@ pub fn added_violations(document: &Document, current: &Document) -> Vec<Fault> {
 fn violations(document: &Document) -> Violations {
     let mut found = Violations::new();
     check_map(&DOCUMENT, &encode(document), &String::new, &mut found);
+    check_server_names(document, &mut found);
     found
+}
+
+/// A check with a name that TLS does not allow could never run.
+fn check_server_names(document: &Document, found: &mut Violations) {
+    for (pool_index, pool) in document.pools.iter().enumerate() {
+        for (index, check) in pool.checks.iter().enumerate() {
+            let Some(host) = check.host.as_deref() else { continue };
+            if check.kind.is_encrypted() && !Check::is_server_name(host) {
+                let fault = Fault {
+                    path: format!("pools[{pool_index}].{}.host", check_path(&pool.checks, index)),
+                    message: format!("invalid TLS server name {host:?}"),
+                    hint: Some("use an address, or a name such as `www.example.org`".to_owned()),
+                };
+                found.entry(("Check", "host")).or_default().push((fault, 1));
+            }
+        }
+    }
 }
 
 /// `prefix` is called only for a fault, because a document can have a million values.

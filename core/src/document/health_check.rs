@@ -55,7 +55,7 @@ settings! {
     Key::new("verify", Kind::Boolean,
         "`tls`, `https`, `grpcs`: verify the certificate for `host` against the system's CAs")
         .defaults_to(literal!(true)) => verify.write_if(|it| it.kind.is_encrypted());
-    Key::new("path", Kind::Text("path"), "`http`, `https`: path and query").defaults_to(literal!("/"));
+    Key::new("path", Kind::Text("path"), "`http`, `https`: path and query. Characters such as `<` are sent percent-encoded").defaults_to(literal!("/"));
     Key::new("method", Kind::Word(&http_get::METHOD), "`http`, `https`: request method").defaults_to(literal!("get"));
     Key::new("http2", Kind::Boolean, "`http`, `https`: require HTTP/2").defaults_to(literal!(false));
     Key::new("headers", Kind::List(&Kind::Map(&headers::HEADER)), "`http`, `https`: up to 16 request headers")

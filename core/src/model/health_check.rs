@@ -24,7 +24,7 @@
 mod udp_payload;
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -97,6 +97,20 @@ impl Check {
     #[must_use]
     pub fn host_header(&self) -> Option<&Header> {
         self.page.as_ref()?.headers.iter().find(|header| header.name.eq_ignore_ascii_case("host"))
+    }
+
+    /// Whether a TLS handshake can have `host`: an address, or a DNS name that does not end in a number.
+    #[must_use]
+    pub fn is_server_name(host: &str) -> bool {
+        let is_valid_label = |label: &str| {
+            (1..=63).contains(&label.len())
+                && label.trim_matches('-') == label
+                && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
+        };
+        let mut labels = host.strip_suffix('.').unwrap_or(host).rsplit('.').peekable();
+        let ends_in_number = labels.peek().is_some_and(|it| it.chars().all(|c| c.is_ascii_digit()));
+        host.parse::<IpAddr>().is_ok()
+            || (host.len() <= 253 && !ends_in_number && labels.all(is_valid_label))
     }
 
     /// Creates a check with default settings.

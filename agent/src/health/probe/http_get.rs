@@ -140,7 +140,7 @@ impl HttpProbe {
         };
         let request =
             Request::builder().method(method).header(USER_AGENT, "lvsmesh").header(ACCEPT, "*/*");
-        let path = &self.page.path;
+        let path = HttpCheck::encode_path(&self.page.path);
         let request = match self.page.http2 {
             true => request.uri(format!("{scheme}://{host}{path}")),
             false => request.uri(path).header(HOST, host).header(CONNECTION, "close"),
@@ -266,6 +266,7 @@ mod tests {
         #[rustfmt::skip]
         let cases = [
             (http_check_for_path("/ready"),                                                    None),
+            (http_check_for_path("/ready?lag<5"),                                              None),
             (http_check_for_path("/down"),                                                     url("/down returned HTTP 503 Service Unavailable")),
             (http_check_for_path("/nowhere"),                                                  url("/nowhere returned HTTP 404 Not Found")),
             (page_with("/down", |p| p.status = vec![Statuses { first: 500, last: 599 }]), None),

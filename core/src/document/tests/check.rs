@@ -125,3 +125,25 @@ fn https_check_gets_its_defaults() {
     assert_eq!((page.path.as_str(), page.method), ("/", Method::Get));
     assert_eq!(page.status[0].to_string(), "200-299");
 }
+
+#[test]
+fn name_that_tls_does_not_allow_is_refused_unless_it_is_already_stored() {
+    let document_with = |kind: &str, host: &str| {
+        let mut tree = minimal_tree();
+        set_path(&mut tree, "pools.0.check", Some(tree!({ kind: "tcp" })));
+        set_path(&mut tree, "pools.0.check.kind", Some(kind.into()));
+        set_path(&mut tree, "pools.0.check.host", Some(host.into()));
+        decode(&tree).unwrap()
+    };
+    let empty = model::Document::default();
+    for host in ["web.1", "a..example", "-a.example", "a-.example", "."] {
+        let stored = document_with("https", host);
+        let paths = Vec::from_iter(added_violations(&stored, &empty).into_iter().map(|it| it.path));
+        assert_eq!(paths, ["pools[0].check.host"], "{host}");
+        assert_eq!(added_violations(&stored, &stored), [], "{host}");
+        assert_eq!(added_violations(&document_with("http", host), &empty), [], "{host}");
+    }
+    for host in ["web1", "_a.1.example.", "192.0.2.1", "2001:db8::1"] {
+        assert_eq!(added_violations(&document_with("tls", host), &empty), [], "{host}");
+    }
+}

@@ -142,13 +142,5 @@ fn host_name(value: &str) -> Option<&str> {
     }
     let with_port = value.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
     let name = with_port.map_or(value, |(name, _)| name).trim_matches(['[', ']']);
-    let is_valid_label = |label: &str| {
-        (1..=63).contains(&label.len())
-            && label.trim_matches('-') == label
-            && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
-    };
-    let labels: Vec<&str> = name.strip_suffix('.').unwrap_or(name).split('.').collect();
-    let ends_in_number = labels.last()?.chars().all(|c| c.is_ascii_digit());
-    let is_name = name.len() <= 253 && !ends_in_number && labels.into_iter().all(is_valid_label);
-    (is_name || name.parse::<IpAddr>().is_ok()).then_some(name)
+    Check::is_server_name(name).then_some(name)
 }
