@@ -10,9 +10,6 @@ use crate::model::{Document, Member, NodeId, Pool, SetName, text};
 
 type Members = BTreeMap<NodeId, Member>;
 
-/// Maximum time between a holder's announced handover and a VIP move for the move's event to use that reason.
-const HANDOVER_REASON_TTL_MS: u64 = 30_000;
-
 /// Returns an event about the holder of `set`. It names the set only in a fleet with named sets.
 pub(super) fn holder_event(kind: Kind, set: &SetName, document: &Document) -> Event {
     let failover_set = if document.has_named_sets() { set.to_string() } else { String::new() };
@@ -110,11 +107,8 @@ impl Events {
                 let node = name(node);
                 let reported = &mut self.reported;
                 // Prefer the previous holder's reason for the move, which is more accurate than the new holder's.
-                let yields = reported.yields.take().filter(|(_, yielded_at)| {
-                    reported.holder != node
-                        && unix_ms.saturating_sub(*yielded_at) < HANDOVER_REASON_TTL_MS
-                });
-                let reason = yields.map_or(why, |(why, _)| why);
+                let reason = reported.handover_reason(&node, unix_ms).map_or(why, str::to_owned);
+                reported.yields = None;
                 let from = std::mem::replace(&mut reported.holder, node.clone());
                 reported.unheld = false;
                 Event {

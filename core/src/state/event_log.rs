@@ -79,6 +79,16 @@ impl ReportedState {
     pub fn is_unheld(&self, set: &SetName) -> bool {
         if set.is_default() { self.unheld } else { self.unheld_sets.contains(set) }
     }
+
+    /// Returns the announced reason that the event would have if the default set moved to `node` at `unix_ms`.
+    #[must_use]
+    pub fn handover_reason(&self, node: &str, unix_ms: u64) -> Option<&str> {
+        /// Maximum time between the announcement and the move.
+        const TTL_MS: u64 = 30_000;
+        let (reason, yielded_at) = self.yields.as_ref()?;
+        (self.holder != node && unix_ms.saturating_sub(*yielded_at) < TTL_MS)
+            .then_some(reason.as_str())
+    }
 }
 
 /// Delivery progress of a notification target, as event numbers.

@@ -8,7 +8,7 @@ use lvsmesh_core::failover::{FleetView, Hold};
 use lvsmesh_core::model::SetName;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 
-use super::{EventMonitor, submit_facts};
+use super::{EventMonitor, prepend_reason, submit_facts};
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::reports::node_status::successful_responses;
 use crate::lease::Tenure;
@@ -96,9 +96,15 @@ pub(super) async fn record_own_end(monitor: &EventMonitor) {
     let outage = if own.is_some() { own } else { ask_voters(fleet).await };
     if reported.unheld || outage.as_ref().is_none_or(Outage::is_event) {
         let loss = Fact::Unheld { why: Outage::describe_start(outage.as_ref(), ended_ms) };
-        let why = Outage::describe_length(outage.as_ref());
-        let facts = state.is_news(&loss).then_some(loss).into_iter();
-        let facts = facts.chain([Fact::Holds { node: fleet.identity.id, why }]).collect();
+        let mut facts = Vec::from_iter(state.is_news(&loss).then_some(loss));
+        let length = Outage::describe_length(outage.as_ref());
+        // The reason of an announced handover replaces the new holder's, so it needs the length too.
+        if let Some(reason) = reported.handover_reason(&fleet.identity.name, ended_ms) {
+            let mut why = length.clone();
+            prepend_reason(reason.to_owned(), &mut why);
+            facts.push(Fact::Yields { why });
+        }
+        facts.push(Fact::Holds { node: fleet.identity.id, why: length });
         submit_facts(fleet, &state, facts).await;
     }
 }
