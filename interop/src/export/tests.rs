@@ -3,9 +3,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use lvsmesh_core::model::{
-    By, Check, CheckKind, Document, Encapsulation, Exchange, Forwarding, Listen, Mail, MailTls,
-    Method, NewServers, OnFailure, Pattern, Peers, Pool, PoolSource, RealServer, Service, Through,
-    TunnelChecksum, Vip,
+    By, Check, CheckKind, Document, Encapsulation, Exchange, Forwarding, HttpCheck, Listen, Mail,
+    MailTls, Method, NewServers, OnFailure, Pattern, Peers, Pool, PoolSource, RealServer, Service,
+    Through, TunnelChecksum, Vip,
 };
 use proptest::prelude::*;
 
@@ -159,6 +159,12 @@ fn normalized_services(document: &Document) -> Vec<NormalizedService> {
                     page.method = Method::Get;
                     page.http2 = false;
                     page.headers.clear();
+                    page.path = HttpCheck::encode_path(&page.path);
+                }
+                if let Some(lookup) =
+                    check.lookup.as_mut().filter(|it| it.name.get(1..2) == Some("."))
+                {
+                    lookup.name = ".".to_owned();
                 }
                 // keepalived supports only hexadecimal payloads.
                 if let Some(Exchange { payload, reply }) = &mut check.exchange {

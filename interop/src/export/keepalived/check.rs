@@ -109,12 +109,16 @@ impl Writer {
             "keepalived cannot probe a real server through the VIP",
         );
         note_if(check.by != By::Director, "keepalived cannot run health checks on the real server");
+        note_if(
+            check.lookup.as_ref().is_some_and(|it| it.name.get(1..2) == Some(".")),
+            "keepalived 2.2.7 asks for `.` instead of a name whose first label has one character",
+        );
         note_if(check.rise > 1, "keepalived has no `rise`: one success is enough");
     }
 
     fn write_http_check(&mut self, check: &Check, page: &HttpCheck, default_interval: Duration) {
         self.write_block("url", |out| {
-            out.write_literal("path", &page.path);
+            out.write_literal("path", &HttpCheck::encode_path(&page.path));
             let status: Vec<String> = page.status.iter().map(ToString::to_string).collect();
             out.write_line(format_args!("status_code {}", status.join(" ")));
             let header = check.host_header().and_then(|it| {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_core::document::limits;
 use lvsmesh_core::model::{
-    self, Document, Engine, Fleet, Forwarding, NewServers, OnFailure, Persistence, Pool, Protocol,
+    self, Engine, Fleet, Forwarding, NewServers, OnFailure, Persistence, Pool, Protocol,
     RealServer, Scheduler, SchedulerFlag, Service, Sorry, text,
 };
 

@@ -236,6 +236,7 @@ DATAGRAMS: dict[str, dict[str, Responder | None]] = {
         "truncated": dns(flags=0x82),
         "no-question": dns(has_question=False),
         "other-id": dns(id_offset=1),
+        "root-only": lambda query: dns(code=0 if query[12] == 0 else 3)(query),
         "echo": lambda query: [query],
         "silent": lambda _: [],
     },

@@ -59,6 +59,10 @@ pub(super) fn find_correction(node: &Node, context: Context) -> Option<Correctio
             value.len() != 32 || !value.chars().all(|c| c.is_ascii_hexdigit()),
             "32 hexadecimal digits",
         ),
+        "name" if context == Context::Dns => skip_if(
+            value.get(1..2) == Some(".") || value.contains(".."),
+            "no empty label, and a first label of several characters",
+        ),
         "status_code" => skip_invalid_statuses(node),
         "strict_mode" => {
             skip_if(!["on", "off", "yes", "no", "true", "false"].contains(&value), "on or off")

@@ -79,7 +79,7 @@ fn value_that_the_document_cannot_have_weakens_the_check_and_fails_the_import() 
         (block("SMTP_CHECK", "helo_name <me>"), CheckKind::Smtp, "runs without it"),
         (page(format!("path /\nregex {long}")), CheckKind::Http, "runs without it"),
         (page(format!("path /{long}")), CheckKind::Tcp, "only tests the port"),
-        (block("DNS_CHECK", "name *.example"), CheckKind::Udp, "only tests the port"),
+        (block("DNS_CHECK", "name www.*.example"), CheckKind::Udp, "only tests the port"),
         (block("UDP_CHECK", "payload ping"), CheckKind::Udp, "only tests the port"),
     ] {
         let imported = import_service("", &checker);
@@ -98,6 +98,7 @@ fn statements_of_checks_that_keepalived_skips_do_not_fail_the_import() {
         (page("path /\nstatus_code 200 3xx\nstatus_code 401"), page("path /\nstatus_code 200 401")),
         (page("path /\nregex_no_match"), page("path /")),
         (page("status_code 200"), String::new()),
+        (block("DNS_CHECK", "name a.example"), block("DNS_CHECK", "")),
         (script("connect_port 81\nfwmark 3"), script("")),
     ] {
         let conf = |body: &str| INSTANCE_CONF.to_owned() + &service_conf("", body);

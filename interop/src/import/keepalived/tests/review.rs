@@ -333,16 +333,6 @@ fn ping_check_ignores_connect_port() {
 }
 
 #[test]
-fn invalid_check_is_skipped_and_reported() {
-    let check = "  DNS_CHECK {\n   name *.lab.test\n  }\n";
-    let imported =
-        import_conf(&(instance_conf("a", 9, 100, "") + &virtual_server_with_check(check)));
-    assert_eq!((faults(&imported.document), imported.document.pools[0].checks.len()), (vec![], 0));
-    let text = imported.report.text();
-    assert!(text.contains("skipped: `name`: \"*.lab.test\" is not a DNS name"), "{text}");
-}
-
-#[test]
 fn a_sorry_server_becomes_a_pool_of_its_own() {
     let import_with = |lines: &str| {
         import_conf(&format!(
