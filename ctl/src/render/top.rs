@@ -111,9 +111,10 @@ impl View {
             }
         };
         self.scroll_offset = self.scroll_offset.min(rows.len().saturating_sub(max_rows));
-        lines.push(StyledLine::heading(rows::heading_line(&rows, Some(self.sort_column))));
+        let widths = rows::column_widths(&rows);
+        lines.push(StyledLine::heading(rows::heading_line(widths, Some(self.sort_column))));
         let visible = rows.iter().skip(self.scroll_offset).take(max_rows);
-        lines.extend(visible.map(|row| StyledLine::for_row(row, &rows)));
+        lines.extend(visible.map(|row| StyledLine::for_row(row, widths)));
         let mut text: Vec<String> = lines.iter().map(paint).collect();
         text.truncate(height.saturating_sub(1));
         text.resize(height.saturating_sub(1), String::new());
@@ -127,8 +128,9 @@ pub(crate) fn render_plain_text(sample: &WatchTrafficResponse) -> String {
     let rows = rows::tree_rows(sample, Column::default(), false, None);
     let mut lines = header_lines(sample, usize::MAX);
     lines.push(StyledLine::plain(String::new()));
-    lines.push(StyledLine::heading(rows::heading_line(&rows, None)));
-    lines.extend(rows.iter().map(|row| StyledLine::for_row(row, &rows)));
+    let widths = rows::column_widths(&rows);
+    lines.push(StyledLine::heading(rows::heading_line(widths, None)));
+    lines.extend(rows.iter().map(|row| StyledLine::for_row(row, widths)));
     lines
         .iter()
         .map(|line| format!("{}\n", sanitize_and_truncate(&line.text, usize::MAX).trim_end()))
@@ -212,8 +214,8 @@ impl StyledLine {
         Self { text, colour: "31;1" }
     }
 
-    fn for_row(row: &Row, rows: &[Row]) -> Self {
-        let text = row.format_line(rows);
+    fn for_row(row: &Row, widths: rows::Widths) -> Self {
+        let text = row.format_line(widths);
         match row.health_rank {
             0 => Self::error(text),
             1 => Self::warning(text),

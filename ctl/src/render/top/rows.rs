@@ -77,10 +77,9 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// Formats the row, aligned with the other `rows`.
-    pub(super) fn format_line(&self, rows: &[Self]) -> String {
+    pub(super) fn format_line(&self, widths: Widths) -> String {
         let Self { name, state, traffic, .. } = self;
-        let (name_width, state_width) = column_widths(rows);
+        let Widths { name: name_width, state: state_width } = widths;
         let values = traffic.map_or_else(String::new, |traffic| {
             Column::ALL.iter().map(|it| format!("{:>11}", format_si(it.value(&traffic)))).collect()
         });
@@ -89,8 +88,8 @@ impl Row {
 }
 
 /// Formats the heading line. A star marks the sort column.
-pub(super) fn heading_line(rows: &[Row], sort_column: Option<Column>) -> String {
-    let (name_width, state_width) = column_widths(rows);
+pub(super) fn heading_line(widths: Widths, sort_column: Option<Column>) -> String {
+    let Widths { name: name_width, state: state_width } = widths;
     let column = |it: &Column| {
         let star = if Some(*it) == sort_column { "*" } else { "" };
         format!("{:>11}", format!("{star}{}", it.heading()))
@@ -99,11 +98,17 @@ pub(super) fn heading_line(rows: &[Row], sort_column: Option<Column>) -> String 
     format!("{:<name_width$}  {:<state_width$}{columns}", "", "")
 }
 
-/// Returns the widths of the name and state columns. Long reasons are shown above the table instead.
-fn column_widths(rows: &[Row]) -> (usize, usize) {
+/// The widths of the name and state columns. Long reasons are shown above the table instead.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Widths {
+    name: usize,
+    state: usize,
+}
+
+pub(super) fn column_widths(rows: &[Row]) -> Widths {
     let widest = |text: fn(&Row) -> &str| rows.iter().map(|row| text(row).chars().count()).max();
     let name_width = widest(|row| &row.name).unwrap_or_default();
-    (name_width.max(12), widest(|row| &row.state).unwrap_or_default())
+    Widths { name: name_width.max(12), state: widest(|row| &row.state).unwrap_or_default() }
 }
 
 /// Returns the directors, then each service with as many real servers as fit in `max_rows`. Rows with problems come
