@@ -32,6 +32,12 @@ pub(crate) fn boot_now() -> Duration {
     read_clock(ClockId::CLOCK_BOOTTIME)
 }
 
+/// Returns the CPU time that the calling thread has used.
+#[must_use]
+pub fn thread_cpu_time() -> Duration {
+    read_clock(ClockId::CLOCK_THREAD_CPUTIME_ID)
+}
+
 fn read_clock(clock: ClockId) -> Duration {
     clock_gettime(clock).expect("Linux has this clock").into()
 }

@@ -1,7 +1,7 @@
 //! The fleet's problems, and two of the three forms in which the status lists them: plain lines, and concerns with a
 //! command that shows details. [`super::causes`] derives the third.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::SocketAddr;
 
 use lvsmesh_core::failover::Outage;
@@ -217,13 +217,6 @@ impl Problem {
     pub(super) fn quoting(self, reason: &str) -> Self {
         Self { line: format!("{}: {reason}", self.line), quote: Some(reason.to_owned()), ..self }
     }
-
-    /// Whether this problem adds nothing to `earlier`: it is the same, or a node's own warning that `earlier` quotes.
-    fn repeats(&self, earlier: &Self) -> bool {
-        let is_quoted = matches!(&self.topic, Topic::Reported { node, reason }
-            if earlier.topic.node() == Some(node) && earlier.quote.as_ref() == Some(reason));
-        self.command == earlier.command && (self.line == earlier.line || is_quoted)
-    }
 }
 
 /// Returns the lines in the order of `problems`. A real server appears once, even if several services share its pool.
@@ -311,11 +304,17 @@ fn machine_line(problems: &[&Problem]) -> Option<String> {
     (count > 1).then(|| format!("{count} real servers on {machine} get {effect} {reason}{others}"))
 }
 
-/// Returns the concerns for the result of [`merge_real_servers`], worst first.
+/// Returns the concerns for the result of [`merge_real_servers`], worst first. Omits a problem that adds nothing to an
+/// earlier one with the same command: it has the same line, or is a node's own warning that the earlier one quotes.
 pub(super) fn concerns(problems: &[Problem]) -> Vec<v1::Concern> {
     let mut distinct = Vec::<&Problem>::new();
+    let (mut lines, mut quotes) = (HashSet::new(), HashSet::new());
     for problem in problems.iter().filter(|it| it.topic.is_listed()) {
-        if !distinct.iter().any(|earlier| problem.repeats(earlier)) {
+        let Problem { command, line, topic, quote, .. } = problem;
+        let is_quoted = matches!(topic, Topic::Reported { node, reason }
+            if quotes.contains(&(command, (node.as_str(), reason))));
+        if !is_quoted && lines.insert((command, line)) {
+            quotes.extend(topic.node().zip(quote.as_ref()).map(|quoted| (command, quoted)));
             distinct.push(problem);
         }
     }

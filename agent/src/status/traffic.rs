@@ -61,6 +61,7 @@ impl TrafficCache {
             self.status_cache.get_or_refresh(&kernel.fleet),
             read_director_tables(kernel)
         );
+        let status = Arc::unwrap_or_clone(status.status);
         let sample = Arc::new(aggregate_traffic(status, &tables, unix_ms()));
         *last = Some((Instant::now(), Arc::clone(&sample)));
         sample

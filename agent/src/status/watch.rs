@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::{Stream, stream};
 use lvsmesh_core::state::State;
-use lvsmesh_kernel::clock::unix_ms;
+use lvsmesh_kernel::clock::{thread_cpu_time, unix_ms};
 use lvsmesh_proto::v1::{Revision, StatusResponse};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -23,6 +23,13 @@ use crate::tls::peer_identity::{Caller, PeerKind, has_expired};
 
 /// Interval at which the status is refreshed for `Watch` clients.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A status that is expensive to build is kept for this multiple of the CPU time that it took, so that watchers of a
+/// large fleet use only a small share of a core.
+const KEPT_FOR_CPU_TIMES: u32 = 30;
+
+/// The longest time for which a status is kept.
+const MAX_STATUS_AGE: Duration = Duration::from_secs(5);
 
 /// Queries the nodes and builds the current fleet status.
 pub(crate) async fn current_status(fleet: &FleetHandle) -> StatusResponse {
@@ -55,32 +62,41 @@ pub(crate) async fn query_status(fleet: &FleetHandle, with_pool_servers: bool) -
 pub(crate) struct StatusCache(Arc<Mutex<Option<CachedStatus>>>);
 
 #[derive(Clone, Debug)]
-struct CachedStatus {
-    refreshed_at: Instant,
-    status: Arc<StatusResponse>,
+pub(crate) struct CachedStatus {
+    expires_at: Instant,
+    pub(crate) status: Arc<StatusResponse>,
     /// The status without its volatile fields. A refresh keeps the allocation if they are equal, so that an idle watch
     /// compares only a pointer and holds no copy.
-    stable: Arc<StatusResponse>,
+    pub(crate) stable: Arc<StatusResponse>,
 }
 
 impl StatusCache {
-    /// Returns the cached status, or refreshes it if it is at least [`WATCH_INTERVAL`] old. Concurrent callers wait for
-    /// the refresh.
-    pub(crate) async fn get_or_refresh(&self, fleet: &FleetHandle) -> StatusResponse {
-        Arc::unwrap_or_clone(self.current(fleet).await.status)
-    }
-
-    async fn current(&self, fleet: &FleetHandle) -> CachedStatus {
+    /// Returns the cached status, or refreshes it if it has expired. Concurrent callers wait for the refresh.
+    pub(crate) async fn get_or_refresh(&self, fleet: &FleetHandle) -> CachedStatus {
         let mut last = self.0.lock().await;
-        if let Some(cached) = last.as_ref().filter(|it| it.refreshed_at.elapsed() < WATCH_INTERVAL)
-        {
+        if let Some(cached) = last.as_ref().filter(|it| Instant::now() < it.expires_at) {
             return cached.clone();
         }
-        let status = Arc::new(current_status(fleet).await);
+        let (status, cpu_time) = with_cpu_time(current_status(fleet)).await;
         let stable = Arc::new(without_volatile_fields(&status));
         let stable = last.take().map(|it| it.stable).filter(|it| *it == stable).unwrap_or(stable);
-        last.insert(CachedStatus { refreshed_at: Instant::now(), status, stable }).clone()
+        let lifetime = (cpu_time * KEPT_FOR_CPU_TIMES).clamp(WATCH_INTERVAL, MAX_STATUS_AGE);
+        let expires_at = Instant::now() + lifetime;
+        last.insert(CachedStatus { expires_at, status: Arc::new(status), stable }).clone()
     }
+}
+
+/// Also returns the CPU time of `future`. Unlike the elapsed time, it does not grow on a busy machine.
+async fn with_cpu_time<T>(future: impl Future<Output = T>) -> (T, Duration) {
+    let (mut future, mut used) = (Box::pin(future), Duration::ZERO);
+    let output = std::future::poll_fn(|context| {
+        let before = thread_cpu_time();
+        let poll = future.as_mut().poll(context);
+        used += thread_cpu_time().saturating_sub(before);
+        poll
+    })
+    .await;
+    (output, used)
 }
 
 /// Streams the status immediately and then on every change. With `after_revision`, also sends every later revision.
@@ -174,7 +190,7 @@ impl Watcher {
         loop {
             sleep_until(self.next_poll_at).await;
             self.next_poll_at = Instant::now() + WATCH_INTERVAL;
-            let CachedStatus { status, stable, .. } = self.cache.current(&self.fleet).await;
+            let CachedStatus { status, stable, .. } = self.cache.get_or_refresh(&self.fleet).await;
             let mut revisions = Vec::new();
             if let Some(after) = self.after_revision {
                 if after > status.revision && Instant::now() < self.catch_up_deadline {
@@ -208,7 +224,7 @@ fn revisions_between(state: &State, after: u64, to: u64) -> Result<Vec<Revision>
 
 /// Returns the status without constantly changing fields, such as the remaining lease time. `Watch` sends an update
 /// when this value changes.
-pub(crate) fn without_volatile_fields(status: &StatusResponse) -> StatusResponse {
+fn without_volatile_fields(status: &StatusResponse) -> StatusResponse {
     let mut stable = status.clone();
     // New revisions also change the `revision` field.
     stable.revisions.clear();

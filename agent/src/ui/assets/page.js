@@ -50,6 +50,9 @@ function openStream() {
     });
   on("fleet", (fleet) => {
     const affectsPage = past === null || isStale;
+    // In place of a service that has not changed since the stream's previous message, the agent sends its name.
+    const known = new Map(liveFleet?.services.map((service) => [service.name, service]));
+    fleet.services = fleet.services.map((service) => (typeof service === "string" ? known.get(service) : service));
     liveFleet = fleet;
     isLoggedOut = isStale = false;
     for (const { name, reachable, web_ui: url } of fleet.nodes) if (reachable) webUis.set(name, url);
