@@ -9,6 +9,7 @@ mod consul;
 mod dns;
 mod etcd;
 mod file;
+mod file_watcher;
 mod http;
 mod kubernetes;
 mod local_results;

@@ -16,6 +16,7 @@
 //! A *trial* is a VIP group that the fleet only watches, usually beside keepalived. Only the public API also uses the
 //! word for a *pending* change, which is committed and awaits confirmation. *Trying* is probing a change before that.
 
+pub mod body_pattern;
 pub mod change;
 pub mod command;
 pub mod discovery;

@@ -94,10 +94,11 @@ fn crates_depend_on_each_other_in_one_direction() {
 #[test]
 fn core_crate_has_no_io_dependencies() {
     // `http` is used only for its URL types, not for requests. `jiff` has no clock without its default features.
-    let allowed: BTreeSet<String> = ["http", "ipnet", "jiff", "regex-lite", "strsim", "thiserror"]
-        .iter()
-        .map(ToString::to_string)
-        .collect();
+    let allowed: BTreeSet<String> =
+        ["http", "ipnet", "jiff", "regex-automata", "regex-syntax", "strsim", "thiserror"]
+            .iter()
+            .map(ToString::to_string)
+            .collect();
     let excess: Vec<_> = dependencies("core").difference(&allowed).cloned().collect();
     assert_eq!(
         excess,

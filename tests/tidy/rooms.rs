@@ -19,7 +19,7 @@ const MODULE_LAYERS: [(&str, &[&str]); 6] = [
         "failover/director_ranking", "health/probes", "failover/failback", "fleet", "fleet/peer_identity",
         "fleet/peer_paths", "fleet/node_down", "fleet/sole_voter", "state", "stored_text", "fleet/membership",
         "command", "fleet/fleet_id", "events", "pki", "document", "health", "lease", "vrrp", "packet", "model", "time",
-        "version", "error_chain", "script_output",
+        "version", "error_chain", "script_output", "body_pattern",
     ]),
     ("common", &["lib", "scripts", "shell", "otlp", "text", "tree"]),
     ("proto", &["lib", "internal", "backup", "convert", "json", "version"]),

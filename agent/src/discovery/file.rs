@@ -5,17 +5,16 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use lvsmesh_common::text::target_list::{self, TargetListError};
 use lvsmesh_common::text::{self, Text, Unreadable};
 use lvsmesh_core::discovery::Targets;
 use lvsmesh_core::model::FileSource;
-use notify::event::{AccessKind, AccessMode, ModifyKind};
-use notify::{EventKind, RecommendedWatcher, RecursiveMode, Watcher as _};
-use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::file_watcher::{self, Signals};
 use super::source::Source;
 use crate::blocking::queue;
 use crate::blocking::resumable::Resumable;
@@ -36,11 +35,8 @@ pub(super) struct File {
     path: PathBuf,
     poll_interval: Duration,
     read_timeout: Duration,
-    change_signal: Arc<Notify>,
-    /// Whether a program has modified the file in place, and has not closed it yet.
-    has_writer: watch::Sender<bool>,
-    watcher: Option<RecommendedWatcher>,
-    watcher_setup: Resumable<Option<RecommendedWatcher>>,
+    signals: Arc<Signals>,
+    watcher_setup: Resumable<std::io::Result<()>>,
     lookup: Resumable<Option<FileId>>,
     read: Resumable<Result<Text, FileError>>,
     /// The file that `read` was started for.
@@ -70,9 +66,7 @@ impl File {
             path: PathBuf::from(&source.path),
             poll_interval: source.interval,
             read_timeout: READ_TIMEOUT,
-            change_signal: Arc::new(Notify::new()),
-            has_writer: watch::Sender::new(false),
-            watcher: None,
+            signals: Arc::default(),
             watcher_setup: Resumable::idle(),
             lookup: Resumable::idle(),
             read: Resumable::idle(),
@@ -81,19 +75,21 @@ impl File {
     }
 
     async fn ensure_watcher(&mut self) {
-        if self.watcher.is_none() {
-            let path = self.path.clone();
-            let changed = Arc::clone(&self.change_signal);
-            let has_writer = self.has_writer.clone();
-            self.watcher =
-                self.watcher_setup.resume_or_start(|| watch_file(path, changed, has_writer)).await;
+        if file_watcher::is_watched(&self.signals) {
+            return;
+        }
+        let (path, signals) = (self.path.clone(), Arc::clone(&self.signals));
+        let watch = move || file_watcher::watch(&path, &signals);
+        if let Err(error) = self.watcher_setup.resume_or_start(watch).await {
+            let path = self.path.display();
+            tracing::debug!(%path, %error, "cannot watch the discovery file; polling it instead");
         }
     }
 
     /// Continues a blocked read instead of starting a second one, unless the file was replaced since.
     async fn read_text(&mut self) -> Result<Text, FileError> {
-        let path = self.path.clone();
-        let id = self.lookup.resume_or_start(move || file_id(&path)).await;
+        let (path, signals) = (self.path.clone(), Arc::clone(&self.signals));
+        let id = self.lookup.resume_or_start(move || look_up(&path, &signals)).await;
         if std::mem::replace(&mut self.read_id, id) != id {
             self.read = Resumable::idle();
         }
@@ -109,7 +105,7 @@ impl File {
     /// Reads the file while no program is writing it. Unlike JSON, the first part of a YAML list is a valid list.
     async fn read_finished_text(&mut self) -> Result<Text, FileError> {
         let deadline = Instant::now() + WRITER_TIMEOUT;
-        let mut has_writer = self.has_writer.subscribe();
+        let mut has_writer = self.signals.has_writer.subscribe();
         while Instant::now() < deadline
             && timeout_at(deadline, has_writer.wait_for(|is_open| !is_open)).await.is_ok()
         {
@@ -120,7 +116,7 @@ impl File {
             }
         }
         // The writer may never close the file, so wait again only after its next write.
-        self.has_writer.send_replace(false);
+        self.signals.has_writer.send_replace(false);
         self.read_text_with_timeout().await
     }
 }
@@ -136,7 +132,7 @@ impl Source for File {
         let poll_interval = self.poll_interval;
         let changed = async {
             self.ensure_watcher().await;
-            self.change_signal.notified().await;
+            self.signals.changed.notified().await;
         };
         if timeout(poll_interval, changed).await.is_ok() {
             sleep(DEBOUNCE_DELAY).await;
@@ -156,74 +152,10 @@ impl Source for File {
     }
 }
 
-/// Watches the file's directory, because a rename replaces the inode. The file may also change without an event for its
-/// name: a Kubernetes ConfigMap update replaces only a directory symlink. If the watch fails, the file is still polled.
-fn watch_file(
-    path: PathBuf,
-    changed: Arc<Notify>,
-    has_writer: watch::Sender<bool>,
-) -> Option<RecommendedWatcher> {
-    let watched_path = path.clone();
-    let mut last_fingerprint = file_fingerprint(&path);
-    let result = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-        if let Ok(event) = &event
-            && event.paths.iter().any(|path| path.file_name() == watched_path.file_name())
-            && let Some(is_open) = has_writer_after(event.kind)
-        {
-            has_writer.send_if_modified(|was_open| std::mem::replace(was_open, is_open) != is_open);
-        }
-        // A watch error may concern this file.
-        let concerns_file = event.map_or(Some(true), |event| {
-            // Ignore access events, or reading the file would trigger another read.
-            let is_change = !event.kind.is_access();
-            let file = watched_path.file_name();
-            is_change.then(|| event.paths.iter().any(|path| path.file_name() == file))
-        });
-        let Some(concerns_file) = concerns_file else { return };
-        let fingerprint = file_fingerprint(&watched_path);
-        if concerns_file || fingerprint != last_fingerprint {
-            changed.notify_one();
-        }
-        last_fingerprint = fingerprint;
-    })
-    .and_then(|mut watcher| {
-        let directory = path.parent().unwrap_or_else(|| Path::new("/"));
-        watcher.watch(directory, RecursiveMode::NonRecursive)?;
-        Ok(watcher)
-    });
-    if let Err(error) = &result {
-        tracing::debug!(path = %path.display(), %error, "cannot watch the discovery file; polling it instead");
-    }
-    result.ok()
-}
-
-/// Returns whether a writer has the file open after an event, or `None` if the event does not change that.
-const fn has_writer_after(event: EventKind) -> Option<bool> {
-    match event {
-        EventKind::Modify(ModifyKind::Data(_)) => Some(true),
-        EventKind::Access(AccessKind::Close(AccessMode::Write))
-        | EventKind::Modify(ModifyKind::Name(_))
-        | EventKind::Create(_)
-        | EventKind::Remove(_) => Some(false),
-        EventKind::Access(_) | EventKind::Modify(_) | EventKind::Any | EventKind::Other => None,
-    }
-}
-
-fn file_id(path: &Path) -> Option<FileId> {
+/// Returns the file's device and inode, and notes whether its path is a symbolic link.
+fn look_up(path: &Path, signals: &Signals) -> Option<FileId> {
+    signals.is_link.store(path.is_symlink(), Ordering::Relaxed);
     std::fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()))
-}
-
-/// Returns the device, inode, length and mtime, to detect a replaced or modified file. `None` if the file is missing.
-fn file_fingerprint(path: &Path) -> Option<[i64; 5]> {
-    let metadata = std::fs::metadata(path).ok()?;
-    let number = |number: u64| number.cast_signed();
-    Some([
-        number(metadata.dev()),
-        number(metadata.ino()),
-        number(metadata.len()),
-        metadata.mtime(),
-        metadata.mtime_nsec(),
-    ])
 }
 
 fn read_file(path: &Path) -> Result<Text, FileError> {
@@ -336,7 +268,7 @@ mod tests {
         });
         assert_eq!(file.snapshot().await.unwrap().real_servers, []);
         file.ensure_watcher().await;
-        assert!(file.watcher.is_some());
+        assert!(file_watcher::is_watched(&file.signals));
 
         let new_path = directory.path().join("web.new");
         std::fs::write(&new_path, r#"[{"targets": ["10.0.0.1:80"]}]"#).unwrap();
@@ -345,6 +277,28 @@ mod tests {
             .await
             .expect("the change is noticed");
         assert_eq!(file.snapshot().await.unwrap().real_servers, [real_server("10.0.0.1:80", 1)]);
+    }
+
+    #[tokio::test]
+    async fn files_share_one_watcher_and_a_change_wakes_only_its_file() {
+        use futures_util::FutureExt as _;
+
+        let directory = tempfile::tempdir().unwrap();
+        let path_of = |number: usize| directory.path().join(format!("{number}.json"));
+        let mut files = Vec::new();
+        for number in 0..20 {
+            let path = path_of(number).display().to_string();
+            let mut file = File::new(&FileSource { path, interval: Duration::from_secs(3600) });
+            file.ensure_watcher().await;
+            files.push(file);
+        }
+        let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+        let targets = descriptors.filter_map(|it| std::fs::read_link(it.path()).ok());
+        assert_eq!(targets.filter(|it| it == Path::new("anon_inode:inotify")).count(), 1);
+
+        std::fs::write(path_of(19), "[]").unwrap();
+        timeout(Duration::from_secs(20), files.pop().unwrap().wait_until_due()).await.unwrap();
+        assert!(files.iter().all(|it| it.signals.changed.notified().now_or_never().is_none()));
     }
 
     #[tokio::test]
@@ -359,7 +313,7 @@ mod tests {
         file.ensure_watcher().await;
         let mut writer = std::fs::File::create(&path).unwrap();
         writer.write_all(b"- targets: [10.0.0.1:80]\n").unwrap();
-        file.has_writer.subscribe().wait_for(|is_open| *is_open).await.unwrap();
+        file.signals.has_writer.subscribe().wait_for(|is_open| *is_open).await.unwrap();
         let finish = async move {
             sleep(4 * DEBOUNCE_DELAY).await;
             writer.write_all(b"- targets: [10.0.0.2:80]\n").unwrap();
@@ -388,10 +342,6 @@ mod tests {
         assert_eq!(file.snapshot().await.unwrap().real_servers, [real_server("10.0.0.1:80", 1)]);
         file.ensure_watcher().await;
 
-        // A change to another file in the directory is ignored.
-        std::fs::write(path_of("other.json"), "[]").unwrap();
-        let woken = timeout(Duration::from_millis(300), file.change_signal.notified()).await;
-        assert!(woken.is_err(), "another file");
         symlink("..2", path_of("..data_tmp")).unwrap();
         std::fs::rename(path_of("..data_tmp"), path_of("..data")).unwrap();
         timeout(Duration::from_secs(20), file.wait_until_due())

@@ -9,9 +9,9 @@ use http::header::{ACCEPT, CONNECTION, HOST, HeaderMap, HeaderName, HeaderValue,
 use http::{Request, Response};
 use http_body_util::Empty;
 use hyper::body::{Body as _, Bytes, Incoming};
+use lvsmesh_core::body_pattern::{BodyPattern, InvalidPattern};
 use lvsmesh_core::model::{self, Header, HttpCheck, Method, Statuses};
 use md5::{Digest as _, Md5};
-use regex_lite::Regex;
 
 use super::http_page;
 use super::interim_responses::InterimResponses;
@@ -28,8 +28,8 @@ const MAX_BODY_LEN: usize = 1 << 20;
 pub(in crate::health) struct HttpProbe {
     host: Option<String>,
     page: HttpCheck,
-    /// The compiled [`HttpCheck::body`]. Document validation ensures that it compiles.
-    body_regex: Option<Regex>,
+    /// The compiled [`HttpCheck::body`].
+    body_regex: Option<Result<BodyPattern, InvalidPattern>>,
     allowed: Arc<AllowedPrograms>,
     /// Shorter than the probe's timeout, which would blame the real server for a blocked file.
     secret_timeout: Duration,
@@ -41,7 +41,7 @@ impl HttpProbe {
         page: HttpCheck,
         allowed: Arc<AllowedPrograms>,
     ) -> Self {
-        let body_regex = page.body.as_deref().and_then(|body| Regex::new(body).ok());
+        let body_regex = page.body.as_deref().map(BodyPattern::new);
         Self {
             host: check.host.clone(),
             page,
@@ -65,6 +65,9 @@ impl HttpProbe {
         encryption: Option<&Encryption>,
         at_timeout: &OnceLock<ProbeResult>,
     ) -> ProbeResult {
+        if let Some(Err(error)) = &self.body_regex {
+            return ProbeResult::NotRun(format!("invalid `check.body`: {error}"));
+        }
         let headers = match self.custom_headers().await {
             Ok(headers) => headers,
             Err(result) => return result,
@@ -182,8 +185,8 @@ impl HttpProbe {
 
     /// Returns how `body` differs from what the check expects, if it does.
     fn check_contents(&self, body: &[u8], whole: bool) -> Option<String> {
-        if let Some(body_regex) = &self.body_regex
-            && !body_regex.is_match(&String::from_utf8_lossy(body))
+        if let Some(Ok(body_regex)) = &self.body_regex
+            && !body_regex.is_match(body)
         {
             return Some("does not match `check.body`".to_owned());
         }

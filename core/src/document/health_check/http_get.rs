@@ -73,7 +73,7 @@ pub(super) fn validate(path: &str, page: &HttpCheck, findings: &mut Findings) {
     if let Some(body) = &page.body {
         if !BODY_REGEX_LEN.contains(&body.len()) {
             findings.report_length(&key_path("body"), body.len(), "characters", &BODY_REGEX_LEN);
-        } else if let Err(error) = regex_lite::Regex::new(body) {
+        } else if let Err(error) = crate::body_pattern::validate(body) {
             findings.add(key_path("body"), format!("invalid regular expression: {error}"));
         }
     }

@@ -6,7 +6,7 @@ use lvsmesh_core::document::Value;
 use lvsmesh_core::document::secrets::{
     PLACEHOLDER, Sensitivity, for_each_sensitive_text, redact_tree,
 };
-use regex_lite::Regex;
+use regex::bytes::{Regex, RegexBuilder};
 
 pub(super) const REDACTED: &str = "***";
 
@@ -56,10 +56,11 @@ impl Redactor {
         for secret in self.known_secrets.iter().filter(|secret| !secret.is_empty()) {
             text = redact_word(&text, secret);
         }
+        let mut bytes = text.into_bytes();
         for (pattern, replacement) in &self.patterns_and_replacements {
-            text = pattern.replace_all(&text, *replacement).into_owned();
+            bytes = pattern.replace_all(&bytes, replacement.as_bytes()).into_owned();
         }
-        text
+        String::from_utf8_lossy(&bytes).into_owned()
     }
 }
 
@@ -105,7 +106,9 @@ fn secret_patterns() -> Vec<(Regex, &'static str)> {
         (r"(?i)\b(bearer|basic) +[a-z0-9+/._~=-]{6,}", "$1 ***"),
     ]
     .into_iter()
-    .filter_map(|(pattern, replacement)| Some((Regex::new(pattern).ok()?, replacement)))
+    .filter_map(|(pattern, replacement)| {
+        Some((RegexBuilder::new(pattern).unicode(false).build().ok()?, replacement))
+    })
     .collect()
 }
 

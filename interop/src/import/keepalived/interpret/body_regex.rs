@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use regex_lite::{Captures, Regex};
+use lvsmesh_core::body_pattern::validate;
+use regex::{Captures, Regex};
 
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::report::Outcome;
@@ -39,8 +40,10 @@ pub(super) fn parse_regex(url: &Node, outcomes: &mut Outcomes) -> Option<String>
         return None;
     }
     let pattern = parse_flags(url, outcomes) + node.value(1).unwrap_or_default();
-    match Regex::new(&pattern).or_else(|_| Regex::new(&escape_literal_braces(&pattern))) {
-        Ok(regex) => Some(regex.as_str().to_owned()),
+    let pattern =
+        if validate(&pattern).is_ok() { pattern } else { escape_literal_braces(&pattern) };
+    match validate(&pattern) {
+        Ok(()) => Some(pattern),
         Err(error) => {
             outcomes.mark_unsupported(node.id, format!("`check.body`: {error}"));
             None
@@ -65,7 +68,7 @@ fn parse_flags(url: &Node, outcomes: &mut Outcomes) -> String {
 
 /// Escapes each `{` that starts no repetition. PCRE2 takes it literally, as in `{"status":"up"}`.
 fn escape_literal_braces(pattern: &str) -> String {
-    let braces = Regex::new(r"(\\.|\{\d)|\{").expect("the expression is valid");
+    let braces = Regex::new(r"(\\.|\{[0-9])|\{").expect("the expression is valid");
     let escape = |found: &Captures<'_>| found.get(1).map_or(r"\{", |it| it.as_str()).to_owned();
     braces.replace_all(pattern, escape).into_owned()
 }
