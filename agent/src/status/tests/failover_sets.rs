@@ -1,6 +1,5 @@
 //! Tests of the status of a fleet in which `lvs-1` holds the default failover set, and `lvs-2` the set `db`.
 
-use lvsmesh_core::events::Fact;
 use lvsmesh_core::model::{SetName, Vip};
 use lvsmesh_proto::internal::v1::SetState;
 
