@@ -11,6 +11,7 @@ mod runner;
 mod tests;
 
 pub(crate) use client::Runner;
+pub(crate) use client::ScriptError;
 pub(crate) use program::Ended;
 pub use protocol::Request;
 pub use runner::{config_errors, serve};

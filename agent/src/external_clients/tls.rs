@@ -81,10 +81,7 @@ impl Tls {
         };
         let mut config = match &self.authorities {
             _ if !self.verify => Arc::unwrap_or_clone(unverified_config()),
-            None => Arc::unwrap_or_clone(
-                system_roots_config()
-                    .map_err(|error| ClientError::Connection(error.to_string()))?,
-            ),
+            None => Arc::unwrap_or_clone(system_roots_config().map_err(ClientError::Connection)?),
             Some(pem) => {
                 let mut roots = RootCertStore::empty();
                 roots.add_parsable_certificates(parse_certificates(pem, "ca_file")?);
@@ -132,51 +129,43 @@ pub struct Encryption {
     pub http2: bool,
 }
 
-/// Error from a TLS handshake.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum HandshakeError {
-    /// The system has no CA certificates to verify the server with.
-    #[error("no system CA certificates found: install ca-certificates")]
-    NoAuthorities,
-    /// The handshake cannot be started. Holds the reason.
-    #[error("{0}")]
-    Local(String),
-    /// The server's certificate is not trusted, or the server does not support TLS.
-    #[error("TLS with {target}: {reason}")]
-    Refused { target: SocketAddr, reason: String },
-}
-
 impl Encryption {
-    /// Performs the TLS handshake on `connection`.
+    /// Prepares the handshake with `target`.
     ///
     /// # Errors
     ///
-    /// See [`HandshakeError`].
-    pub async fn handshake<C: AsyncRead + AsyncWrite + Unpin>(
-        &self,
-        connection: C,
-        target: SocketAddr,
-    ) -> Result<TlsStream<C>, HandshakeError> {
+    /// Fails if the name is invalid, or the system's CAs cannot be loaded. That says nothing about the server.
+    pub(crate) fn prepare(&self, target: SocketAddr) -> Result<Handshake, String> {
         let mut config = if self.verify { system_roots_config()? } else { unverified_config() };
         if self.http2 {
             Arc::make_mut(&mut config).alpn_protocols = vec![b"h2".to_vec()];
         }
-        self.handshake_with_config(config, connection, target).await
-    }
-
-    async fn handshake_with_config<C: AsyncRead + AsyncWrite + Unpin>(
-        &self,
-        config: Arc<ClientConfig>,
-        connection: C,
-        target: SocketAddr,
-    ) -> Result<TlsStream<C>, HandshakeError> {
-        let handshake_error = |reason: String| HandshakeError::Refused { target, reason };
         let name = match &self.host {
             Some(host) => ServerName::try_from(host.clone())
-                .map_err(|_| HandshakeError::Local(format!("invalid TLS server name `{host}`")))?,
+                .map_err(|_| format!("invalid TLS server name `{host}`"))?,
             None => ServerName::IpAddress(target.ip().into()),
         };
-        TlsConnector::from(config).connect(name, connection).await.map_err(|error| {
+        Ok(Handshake { config, name })
+    }
+}
+
+/// A TLS handshake that needs only a connection.
+pub(crate) struct Handshake {
+    config: Arc<ClientConfig>,
+    name: ServerName<'static>,
+}
+
+impl Handshake {
+    /// Performs the handshake on `connection`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server's certificate is not trusted, or the server does not support TLS.
+    pub(crate) async fn perform<C: AsyncRead + AsyncWrite + Unpin>(
+        self,
+        connection: C,
+    ) -> Result<TlsStream<C>, String> {
+        TlsConnector::from(self.config).connect(self.name, connection).await.map_err(|error| {
             let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
             let hint = match cause {
                 Some(Error::InvalidCertificate(
@@ -190,7 +179,7 @@ impl Encryption {
                 )) => UNSUPPORTED_CIPHER_HINT,
                 Some(_) | None => "",
             };
-            handshake_error(cause.map_or_else(|| error.to_string(), describe_tls_error) + hint)
+            cause.map_or_else(|| error.to_string(), describe_tls_error) + hint
         })
     }
 }
@@ -245,7 +234,7 @@ pub(crate) fn clear_system_roots_cache() {
 }
 
 /// Returns the cached client configuration that trusts the system's CAs.
-fn system_roots_config() -> Result<Arc<ClientConfig>, HandshakeError> {
+fn system_roots_config() -> Result<Arc<ClientConfig>, String> {
     let mut cached = SYSTEM_ROOTS_CONFIG.lock().unwrap_or_else(PoisonError::into_inner);
     if cached.is_none() {
         let found = rustls_native_certs::load_native_certs();
@@ -254,14 +243,15 @@ fn system_roots_config() -> Result<Arc<ClientConfig>, HandshakeError> {
             if let rustls_native_certs::ErrorKind::Io { inner, .. } = &error.kind
                 && is_exhaustion(inner)
             {
-                return Err(HandshakeError::Local(format!("reading the system's CAs: {inner}")));
+                return Err(format!("reading the system's CAs: {inner}"));
             }
         }
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(found.certs);
         *cached = Some((!roots.is_empty()).then(|| Arc::new(config_with_roots(roots))));
     }
-    cached.clone().flatten().ok_or(HandshakeError::NoAuthorities)
+    let config = cached.clone().flatten();
+    config.ok_or_else(|| "no system CA certificates found: install ca-certificates".to_owned())
 }
 
 fn config_with_roots(roots: RootCertStore) -> ClientConfig {
@@ -323,13 +313,9 @@ mod tests {
     ) -> Result<(), String> {
         let config =
             roots.map_or_else(unverified_config, |roots| Arc::new(config_with_roots(roots)));
-        let encryption = Encryption { host: Some(host.to_owned()), verify: true, http2: false };
+        let name = ServerName::try_from(host.to_owned()).unwrap();
         let connection = tokio::net::TcpStream::connect(address).await.unwrap();
-        match encryption.handshake_with_config(config, connection, address).await {
-            Ok(_) => Ok(()),
-            Err(HandshakeError::Refused { reason, .. }) => Err(reason),
-            Err(other) => panic!("{other:?}"),
-        }
+        Handshake { config, name }.perform(connection).await.map(drop)
     }
 
     #[tokio::test]

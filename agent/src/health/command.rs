@@ -134,7 +134,10 @@ impl AllowedPrograms {
         let current = reloaded.as_deref().unwrap_or(self);
         if let Some(runner) = current.script_runners.get(name) {
             let request = Request::Check { name: name.to_owned(), real_server: target };
-            return exit_to_result(name, run_script(runner, &request, limit).await, dynamic);
+            let exit = runner.run_watched(&request, limit.duration, |error| {
+                limit.result.get_or_init(|| ProbeResult::NotRun(error.to_string()));
+            });
+            return exit_to_result(name, exit.await.map_err(|error| error.to_string()), dynamic);
         }
         current.run(name, &[target.ip().to_string(), target.port().to_string()], dynamic).await
     }
@@ -157,18 +160,6 @@ impl AllowedPrograms {
             .map_err(|error| format!("check command `{name}`: {}", chain(&error)));
         exit_to_result(name, exit, dynamic)
     }
-}
-
-/// Runs a script through the runner, and excuses a timeout that the runner has caused.
-pub(super) async fn run_script(
-    runner: &Runner,
-    request: &Request,
-    limit: &TimeLimit,
-) -> Result<Ended, String> {
-    let exit = runner.run_watched(request, limit.duration, |error| {
-        limit.result.get_or_init(|| ProbeResult::NotRun(error.to_string()));
-    });
-    exit.await.map_err(|error| error.to_string())
 }
 
 /// Converts a program's exit status to a probe result.

@@ -17,7 +17,7 @@ use tokio_rustls::client::TlsStream;
 use super::source_address::ProbeSource;
 use super::tcp_self_connect;
 use crate::exhaustion::is_exhaustion;
-use crate::external_clients::tls::{Encryption, HandshakeError};
+use crate::external_clients::tls::Encryption;
 
 /// The outcome of one probe. A reason is short, and identical for repeated failures with the same cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,14 +121,15 @@ pub(super) async fn connect_with_optional_tls(
     target: &Target,
     encryption: Option<&Encryption>,
 ) -> Result<Box<dyn Connection>, ProbeResult> {
+    let address = target.address;
+    // Before connecting: a probe that can never pass must not be able to fail either.
+    let handshake =
+        encryption.map(|it| it.prepare(address)).transpose().map_err(ProbeResult::NotRun)?;
     let plain = connect(target).await?;
-    let Some(encryption) = encryption else { return Ok(plain) };
-    match encryption.handshake(plain, target.address).await {
+    let Some(handshake) = handshake else { return Ok(plain) };
+    match handshake.perform(plain).await {
         Ok(encrypted) => Ok(Box::new(encrypted)),
-        Err(error @ (HandshakeError::NoAuthorities | HandshakeError::Local(_))) => {
-            Err(ProbeResult::NotRun(error.to_string()))
-        }
-        Err(error @ HandshakeError::Refused { .. }) => Err(ProbeResult::Failed(error.to_string())),
+        Err(reason) => Err(ProbeResult::Failed(format!("TLS with {address}: {reason}"))),
     }
 }
 

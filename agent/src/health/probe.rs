@@ -256,7 +256,7 @@ pub(super) async fn finish_tcp_probe(probe: Probe, tcp_connect: TcpConnect) -> P
 
 /// Discards a failure that took more than twice the timeout: this machine was overloaded, so the real server may be
 /// healthy.
-pub(super) async fn discard_late_failure(
+async fn discard_late_failure(
     probe_timeout: Duration,
     probing: impl Future<Output = ProbeResult>,
 ) -> ProbeResult {
@@ -273,7 +273,7 @@ pub(super) async fn discard_late_failure(
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
 
@@ -285,11 +285,16 @@ mod tests {
     #[tokio::test]
     async fn request_that_cannot_be_built_does_not_fail_real_server() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let closed = TcpSocket::new_v4().unwrap();
+        closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let with_host = |kind| Check { host: Some("a\nb".to_owned()), ..Check::new(kind) };
         let checks = [CheckKind::Http, CheckKind::Grpc, CheckKind::Tls].map(with_host);
         for check in checks {
-            let result = run(&check, listener.local_addr().unwrap(), Duration::from_secs(20)).await;
-            assert!(matches!(result, ProbeResult::NotRun(_)), "{:?}: {result:?}", check.kind);
+            // A server that such a check had found closed could never be found healthy again.
+            for address in [listener.local_addr().unwrap(), closed.local_addr().unwrap()] {
+                let result = run(&check, address, Duration::from_secs(20)).await;
+                assert!(matches!(result, ProbeResult::NotRun(_)), "{:?}: {result:?}", check.kind);
+            }
         }
     }
 

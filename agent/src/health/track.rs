@@ -6,7 +6,6 @@ pub(crate) mod process;
 pub(crate) mod results;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,9 +20,9 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::command::{AllowedPrograms, exit_to_result, run_script};
-use super::connect::{ProbeResult, TimeLimit, classify_connect_error, error_text};
-use super::probe::{discard_late_failure, file};
+use super::command::{AllowedPrograms, exit_to_result};
+use super::connect::{ProbeResult, error_text};
+use super::probe::file;
 use super::tcp_self_connect;
 use super::track::item_status::{ItemDetails, result_of};
 use super::track::results::Reading;
@@ -34,13 +33,10 @@ use crate::config::{Process, Target, Tracker};
 use crate::fleet::local::evidence::Evidence;
 use crate::raft::Applied;
 use crate::reconcile::Links;
-use crate::scripts::{Request, Runner};
+use crate::scripts::{Runner, ScriptError};
 
 /// Lower limit of a tracked file's weighted value. Reaching it is a fault, as in keepalived.
 const MIN_FILE_WEIGHT: i32 = -254;
-
-/// Pause before a check that could not run is repeated, as long as the cause may be brief.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Monitors the tracked items of each new configuration. A reload does not interrupt unchanged items.
 pub(crate) async fn monitor_items(
@@ -74,7 +70,7 @@ pub(crate) async fn monitor_items(
                     links: &links,
                     name: name.clone(),
                     tracker: tracker.clone(),
-                    unchecked_since: None,
+                    runner_unreachable_since: None,
                     matching_pids: Vec::new(),
                     scans: SharedReads::new(),
                     scan_failed_at: None,
@@ -120,12 +116,11 @@ struct ItemMonitor<'a> {
     links: &'a watch::Receiver<Links>,
     name: String,
     tracker: Tracker,
-    /// Since when the checks could not run.
-    unchecked_since: Option<Instant>,
+    runner_unreachable_since: Option<Instant>,
     /// The processes that matched in the last check.
     matching_pids: Vec<u32>,
     /// Reading the command line of a hung process blocks.
-    scans: SharedReads<(), Result<Vec<u32>, String>>,
+    scans: SharedReads<(), Vec<u32>>,
     /// The end of the last scan, if it missed the quorum.
     scan_failed_at: Option<Instant>,
     /// A tracked file's value times its weight.
@@ -140,7 +135,7 @@ impl ItemMonitor<'_> {
         let unprobed = Unhealthy::Unprobed.to_string();
         let is_starting = self.tracked.borrow().0.get(&self.name).is_some_and(Reading::is_pending);
         let (mut questions, mut began_at) = (self.evidence.items_asked_at.subscribe(), raw_now());
-        let mut result = self.next_result().await;
+        let mut result = self.check_with_timeout().await;
         // After a reload, the previous reading applied until now, and the first result takes effect immediately.
         let initial_fault = if is_starting { Some(&unprobed) } else { result.as_ref().err() };
         let mut check =
@@ -165,7 +160,7 @@ impl ItemMonitor<'_> {
                     && questions.changed().await.is_ok()
                 {
                     let began_at = raw_now();
-                    let has_passed = self.next_result().await.is_ok();
+                    let has_passed = self.check_with_timeout().await.is_ok();
                     publish(&self, began_at, has_passed);
                 }
                 std::future::pending::<()>().await;
@@ -173,7 +168,7 @@ impl ItemMonitor<'_> {
             let _elapsed = timeout(interval, answer_questions).await;
             questions.mark_unchanged();
             began_at = raw_now();
-            result = self.next_result().await;
+            result = self.check_with_timeout().await;
         }
     }
 
@@ -195,61 +190,25 @@ impl ItemMonitor<'_> {
         });
     }
 
-    /// Checks the item until there is a result, so that it keeps its last one while the checks cannot run. That is
-    /// reported after one interval plus the timeout. A mandatory item then fails, because it needs proof.
-    async fn next_result(&mut self) -> Result<(), String> {
-        let Tracker { interval, timeout: time_limit, mandatory, .. } = self.tracker;
-        let result = loop {
-            let began_at = Instant::now();
-            let reason = match discard_late_failure(time_limit, self.check_with_timeout()).await {
-                ProbeResult::Healthy | ProbeResult::Weighted(_) => break Ok(()),
-                ProbeResult::Failed(fault) => break Err(fault),
-                ProbeResult::NotRun(reason) => reason,
-            };
-            let has_hung = began_at.elapsed() >= time_limit;
-            let since = if has_hung { began_at } else { Instant::now() };
-            if self.unchecked_since.get_or_insert(since).elapsed() < interval + time_limit {
-                sleep(RETRY_DELAY).await;
-            } else if mandatory {
-                self.publish_obstacle(None);
-                return Err(reason);
-            } else {
-                self.publish_obstacle(Some(reason));
-                sleep(interval).await;
+    /// Checks the item with a timeout. An unreachable script runner gets one interval plus the timeout to restart
+    /// before that counts as a failure.
+    async fn check_with_timeout(&mut self) -> Result<(), String> {
+        let Tracker { interval, timeout: probe_timeout, .. } = self.tracker;
+        loop {
+            let unreachable_since = self.runner_unreachable_since.take();
+            let result = timeout(probe_timeout, self.check_once()).await;
+            self.runner_unreachable_since =
+                self.runner_unreachable_since.map(|now| unreachable_since.unwrap_or(now));
+            if self
+                .runner_unreachable_since
+                .is_none_or(|since| since.elapsed() >= interval + probe_timeout)
+            {
+                return result.unwrap_or_else(|_| {
+                    Err(format!("`{}`: timed out after {probe_timeout:?}", self.name))
+                });
             }
-        };
-        self.unchecked_since = None;
-        self.publish_obstacle(None);
-        result
-    }
-
-    async fn check_with_timeout(&mut self) -> ProbeResult {
-        let limit = TimeLimit::new(self.tracker.timeout);
-        if let Ok(result) = timeout(limit.duration, self.check_once(&limit)).await {
-            return result;
+            sleep(Duration::from_millis(50)).await;
         }
-        let fault = format!("`{}`: timed out after {:?}", self.name, limit.duration);
-        limit.result.into_inner().unwrap_or(match self.tracker.target {
-            Target::Command | Target::Script(_) | Target::Port(_) => ProbeResult::Failed(fault),
-            // Only the agent's own read was slow.
-            Target::Process(_) | Target::File(_) | Target::Interface(_) => {
-                ProbeResult::NotRun(fault)
-            }
-        })
-    }
-
-    /// Publishes why the item cannot be checked, or that it can.
-    fn publish_obstacle(&self, obstacle: Option<String>) {
-        let name = &self.name;
-        if self.details.borrow().get(name).and_then(|it| it.obstacle.as_ref()) == obstacle.as_ref()
-        {
-            return;
-        }
-        match &obstacle {
-            Some(reason) => tracing::warn!(name, reason, "a tracked item cannot be checked"),
-            None => tracing::info!(name, "a tracked item is checked again"),
-        }
-        self.details.send_modify(|all| all.entry(name.clone()).or_default().obstacle = obstacle);
     }
 
     fn publish_reading(&self, fault: Option<&str>, last_error: Option<&str>) {
@@ -308,23 +267,19 @@ impl ItemMonitor<'_> {
         }
     }
 
-    async fn check_process(&mut self, wanted: Process) -> ProbeResult {
+    async fn check_process(&mut self, wanted: Process) -> Result<(), String> {
         let has_failed = result_of(self.tracked.borrow().0.get(&self.name)).1.is_some();
         let is_recent = |at: Instant| at.elapsed() < process::FAILED_SCAN_INTERVAL;
         if !(has_failed && self.scan_failed_at.is_some_and(is_recent)) {
             let process = wanted.clone();
             let known_pids = self.matching_pids.clone();
-            let scan =
-                move || process::find_matching(&process, known_pids).map_err(|it| error_text(&it));
-            self.matching_pids = match self.scans.read((), scan).await {
-                Ok(pids) => pids,
-                Err(error) => return ProbeResult::NotRun(format!("reading /proc: {error}")),
-            };
+            let scan = move || process::find_matching(&process, known_pids);
+            self.matching_pids = self.scans.read((), scan).await;
             self.scan_failed_at = None;
         }
         let count = u32::try_from(self.matching_pids.len()).unwrap_or(u32::MAX);
         if wanted.quorum.contains(&count) {
-            return ProbeResult::Healthy;
+            return Ok(());
         }
         self.scan_failed_at.get_or_insert_with(Instant::now);
         let process = &wanted.name;
@@ -333,60 +288,54 @@ impl ItemMonitor<'_> {
             1 => format!("1 `{process}` process is running"),
             _ => format!("{count} `{process}` processes are running"),
         };
-        let is_named = self.name == *process;
-        ProbeResult::Failed(if is_named { found } else { format!("`{}`: {found}", self.name) })
+        Err(if self.name == *process { found } else { format!("`{}`: {found}", self.name) })
     }
 
-    async fn check_file(&mut self, path: Arc<Path>) -> ProbeResult {
-        let value = match file::read_number(&path).await {
-            Ok(Some(value)) => value,
-            Ok(None) => return ProbeResult::Failed(file::describe_other_text(&path)),
-            Err(reason) => return ProbeResult::NotRun(reason),
-        };
-        let weight = self.tracker.weight;
-        let product = value
-            .saturating_mul(weight.into())
-            .clamp(MIN_FILE_WEIGHT.into(), (-MIN_FILE_WEIGHT).into());
-        self.weighted_value = i32::try_from(product).unwrap_or_default();
-        let fails = if weight == 0 { value != 0 } else { self.weighted_value == MIN_FILE_WEIGHT };
-        match fails {
-            true => ProbeResult::Failed(format!("{} contains {value}", path.display())),
-            false => ProbeResult::Healthy,
-        }
-    }
-
-    async fn check_interface(&self, interface: &str) -> ProbeResult {
-        let mut links = self.links.clone();
-        // The link table is empty until it has first been read from the kernel.
-        let links = match links.wait_for(|links| !links.is_empty()).await {
-            Ok(links) => links,
-            Err(error) => return ProbeResult::NotRun(error.to_string()),
-        };
-        match links.get(interface) {
-            Some(link) if link.usable() => ProbeResult::Healthy,
-            Some(_) => ProbeResult::Failed(format!("{interface} is down")),
-            None => ProbeResult::Failed(format!("{interface} does not exist")),
-        }
-    }
-
-    async fn check_once(&mut self, limit: &TimeLimit) -> ProbeResult {
+    async fn check_once(&mut self) -> Result<(), String> {
         let name = &self.name;
+        // A program that cannot start counts as failed.
+        let to_result = |result| match result {
+            ProbeResult::Healthy | ProbeResult::Weighted(_) => Ok(()),
+            ProbeResult::Failed(cause) | ProbeResult::NotRun(cause) => Err(cause),
+        };
         match &self.tracker.target {
-            Target::Command => self.allowed_programs.run(name, &[], false).await,
+            Target::Command => to_result(self.allowed_programs.run(name, &[], false).await),
             Target::Script(_) => {
-                let request = Request::Track { name: name.clone() };
-                exit_to_result(name, run_script(&self.runner, &request, limit).await, false)
+                let exit = self.runner.run_track_script(name).await;
+                self.runner_unreachable_since =
+                    matches!(exit, Err(ScriptError::Unreachable { .. })).then(Instant::now);
+                to_result(exit_to_result(name, exit.map_err(|error| error.to_string()), false))
             }
             Target::Process(wanted) => self.check_process(wanted.clone()).await,
-            Target::File(path) => self.check_file(path.as_path().into()).await,
-            Target::Interface(interface) => self.check_interface(interface).await,
+            Target::File(path) => {
+                let (value, weight) =
+                    (file::read_number(&path.as_path().into()).await?, self.tracker.weight);
+                let product = value
+                    .saturating_mul(weight.into())
+                    .clamp(MIN_FILE_WEIGHT.into(), (-MIN_FILE_WEIGHT).into());
+                self.weighted_value = i32::try_from(product).unwrap_or_default();
+                let fails =
+                    if weight == 0 { value != 0 } else { self.weighted_value == MIN_FILE_WEIGHT };
+                if fails { Err(format!("{} contains {value}", path.display())) } else { Ok(()) }
+            }
+            // The link table is empty until it has first been read from the kernel.
+            Target::Interface(interface) => match self
+                .links
+                .clone()
+                .wait_for(|links| !links.is_empty())
+                .await
+                .map_err(|error| error.to_string())?
+                .get(interface)
+            {
+                Some(link) if link.usable() => Ok(()),
+                Some(_) => Err(format!("{interface} is down")),
+                None => Err(format!("{interface} does not exist")),
+            },
             Target::Port(address) => {
                 let connected = TcpStream::connect(address).await;
-                match connected.and_then(|it| tcp_self_connect::reject_self_connect(&it, *address))
-                {
-                    Ok(()) => ProbeResult::Healthy,
-                    Err(error) => classify_connect_error(*address, &error),
-                }
+                connected
+                    .and_then(|stream| tcp_self_connect::reject_self_connect(&stream, *address))
+                    .map_err(|error| format!("connecting to {address}: {}", error_text(&error)))
             }
         }
     }

@@ -53,9 +53,9 @@ impl Runner {
         self.send_request(request, RESTART_TIMEOUT).await?.ok_or(ScriptError::NotStarted)
     }
 
-    /// Like [`Self::run`], for a check or a tracked script whose caller applies `time_limit`. Does not wait for a
-    /// runner that is restarting, and calls `on_stall` if the runner stops responding. A timeout is then not the
-    /// script's fault. No stall that goes unnoticed takes more than half of the time limit.
+    /// Like [`Self::run`], for a check whose caller applies `time_limit`. Does not wait for a runner that is
+    /// restarting, and calls `on_stall` if the runner stops responding. A timeout is then not the real server's fault.
+    /// No stall that goes unnoticed takes more than half of the time limit.
     pub(crate) async fn run_watched(
         &self,
         request: &Request,
@@ -113,6 +113,13 @@ impl Runner {
             }
             Err(error) => Some(Err(error.to_string())),
         }
+    }
+
+    /// Runs a tracked script, without waiting for a runner that is restarting.
+    pub(crate) async fn run_track_script(&self, name: &str) -> Result<Ended, ScriptError> {
+        self.send_request(&Request::Track { name: name.to_owned() }, Duration::ZERO)
+            .await?
+            .ok_or(ScriptError::NotStarted)
     }
 
     pub(crate) async fn request_config_reload(&self) -> Result<(), String> {

@@ -8,9 +8,7 @@ use crate::health::track::process::find_matching;
 pub fn warn_of_missing_processes(config: &Config) {
     for (name, item) in &config.track.items {
         let Target::Process(process) = &item.target else { continue };
-        if !process.quorum.contains(&0)
-            && find_matching(process, Vec::new()).is_ok_and(|it| it.is_empty())
-        {
+        if !process.quorum.contains(&0) && find_matching(process, Vec::new()).is_empty() {
             tracing::warn!(
                 "the tracked process `{}` is not running; start it, or correct [track.process.{name}] in agent.toml, \
                  which needs a name as `ps -e -o comm` shows it",

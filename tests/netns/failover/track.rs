@@ -1,6 +1,5 @@
 //! A director whose tracked command fails hands the VIPs to a director on which it passes.
 
-use std::net::TcpListener;
 use std::time::Duration;
 
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2};
@@ -92,44 +91,4 @@ fn output_of_a_tracked_command_reaches_the_status_but_no_receiver_without_tls() 
         exported.contains("`db`: exit status: 1").then_some(exported)
     });
     assert!(!exported.contains("hunter2"), "{exported}");
-}
-
-#[test]
-fn holder_without_free_descriptors_keeps_its_tracked_items_and_the_vips() {
-    let mut fleet = Fleet::start();
-    let file = fleet.lab.directory(LVS_1.0).join("app");
-    std::fs::write(&file, "0").unwrap();
-    let _listener =
-        fleet.lab.node(LVS_1.0).namespace.run_inside(|| TcpListener::bind("127.0.0.1:81")).unwrap();
-    fleet.agent(LVS_1.0).append_config(&format!(
-        "[track]\ninterval = '200ms'\ntimeout = '2s'\nfall = 1\ncommands.command = ['/bin/true']\nfile.file.path = {file:?}\n\
-         process.process.process = 'lvs-agent'\nport.port = {{ address = '127.0.0.1:81', interval = '1s' }}\n"
-    ));
-    fleet.agent_mut(LVS_1.0).restart();
-    fleet.apply(&Document::vip_only());
-    fleet.wait_until_converged();
-    let wait_until_all_pass = || {
-        fleet.wait_for_status("all items pass", Duration::from_secs(20), |status| {
-            let items = status.nodes.iter().flat_map(|node| &node.tracked);
-            items.filter(|item| item.result == "passing").count() == 4
-        })
-    };
-    wait_until_all_pass();
-    fleet.ctl.fail_over(&["--to", LVS_1.0]);
-    fleet.wait_until_held_by(LVS_1.0);
-
-    let agent = fleet.agent(LVS_1.0);
-    let limit_descriptors = |count: u32| {
-        let command = format!("prlimit --pid {} --nofile={count}:", agent.process().pid());
-        fleet.lab.run_on(LVS_1.0, &command);
-    };
-    // `poll` fails if it gets more descriptors than the limit.
-    limit_descriptors(12);
-    timing::eventually("no item can be checked", Duration::from_secs(20), || {
-        (agent.read_log().matches("a tracked item cannot be checked").count() >= 4).then_some(())
-    });
-    limit_descriptors(1024);
-    wait_until_all_pass();
-    assert!(!agent.read_log().contains("a tracked program is failing"));
-    assert_eq!(fleet.nodes_with_vip(), [LVS_1.0]);
 }

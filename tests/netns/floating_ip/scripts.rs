@@ -92,40 +92,29 @@ fn mandatory_track_script_moves_the_vip_only_when_script_runner_stays_down() {
 }
 
 #[test]
-fn hung_or_dead_script_runner_fails_no_real_server_and_no_tracked_item() {
+fn hung_script_runner_fails_no_real_server_but_a_hung_script_does() {
     let cluster = Cluster::start_fleet("auto", Topology::Pair);
-    let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
-    let scripts = "[checks.script.db]\ncommand = ['true']\n\
-                   [track.script.a]\ncommand = ['sh', '-c', 'test ! -e DIR/slow || sleep 60']\nuser = 'root'\n\
-                   interval = '200ms'\ntimeout = '1s'\nfall = 1\n";
-    let [mut runner, _other] = append_config_and_reload(&cluster, scripts);
+    let script = "[checks.script.db]\ncommand = ['sh', '-c', 'test ! -e DIR/slow || sleep 60']\nuser = 'root'\n";
+    let runners = append_config_and_reload(&cluster, script);
     let pool = "{ name: db, real_servers: [{ address: 10.9.0.1, port: 1 }], check: { kind: command, command: db, \
-                interval: 500ms, timeout: 1s, retries: 0 } }";
+                interval: 500ms, timeout: 2s, retries: 0 } }";
     let document =
         Document { pools_and_services: format!("pools: [{pool}]"), ..cluster.document() };
     let _applied = cluster.ctl(A).apply(&document.to_yaml(), &[]).expect_success();
-    cluster.wait_for_output(A, "node can-stop lvs-1", 0, "can be stopped");
-    clients.wait_until_served_by(A);
+    cluster.wait_for_output(A, "status", 0, "");
+    let signal_runners = |signal| runners.iter().for_each(|runner| runner.signal(signal));
+    let timeout = "`db`: no response within 2s";
 
-    for (signal, reason) in [
-        (Signal::SIGSTOP, "the script runner does not respond"),
-        (Signal::SIGKILL, "cannot reach the script runner"),
-    ] {
-        runner.signal(signal);
-        let warning = format!("`a` cannot be checked, so its state is unknown: {reason}");
-        cluster.wait_for_output(B, "status -o json", 3, &warning);
-        timing::assert_no_fault_for("the VIP stays", Duration::from_secs(2), || {
-            clients.last_responder().filter(|by| by != A)
-        });
-    }
+    signal_runners(Signal::SIGSTOP);
+    cluster.wait_for_output(A, "status -o json", 3, "the script runner does not respond");
     let events = cluster.ctl(A).run(&["events"]).expect_success();
-    assert!(!events.contains("no response within"), "{events}");
+    assert!(!events.contains(timeout), "{events}");
 
-    runner.wait(Duration::from_secs(5));
-    let _runner = start_script_runner(&cluster, A);
-    cluster.wait_for_output(B, "status", 0, "script a: passing");
-    std::fs::write(cluster.lab.directory(A).join("slow"), "").unwrap();
-    clients.wait_until_served_by(B);
+    signal_runners(Signal::SIGCONT);
+    for name in DIRECTORS {
+        std::fs::write(cluster.lab.directory(name).join("slow"), "").unwrap();
+    }
+    cluster.wait_for_output(A, "events", 0, timeout);
 }
 
 #[test]

@@ -16,38 +16,35 @@ const MAX_FILE_LEN: u64 = 4096;
 
 pub(super) async fn run(file: &Arc<Path>) -> ProbeResult {
     match read_number(file).await {
-        Ok(Some(0)) => ProbeResult::Healthy,
-        Ok(Some(number)) => ProbeResult::Failed(format!("{} contains {number}", file.display())),
-        Ok(None) => ProbeResult::NotRun(describe_other_text(file)),
+        Ok(0) => ProbeResult::Healthy,
+        Ok(number) => ProbeResult::Failed(format!("{} contains {number}", file.display())),
         Err(error) => ProbeResult::NotRun(error),
     }
-}
-
-/// Never quotes the contents: the agent may be able to read files that the document's author cannot.
-pub(in crate::health) fn describe_other_text(file: &Path) -> String {
-    format!("{} does not contain a number", file.display())
 }
 
 pub(super) fn describe_timeout(file: &Path) -> String {
     format!("reading {} takes too long", file.display())
 }
 
-/// Reads the number in the file: 0 if the file is empty or missing, and `None` if it has other text. A hung file system
-/// blocks a few threads for each file, however many checks and retries wait for it.
-pub(in crate::health) async fn read_number(file: &Arc<Path>) -> Result<Option<i64>, String> {
-    static READS: SharedReads<Arc<Path>, Result<Option<i64>, String>> = SharedReads::new();
+/// Reads the number in the file, or 0 if the file is empty or missing. A hung file system blocks a few threads for
+/// each file, however many checks and retries wait for it.
+pub(in crate::health) async fn read_number(file: &Arc<Path>) -> Result<i64, String> {
+    static READS: SharedReads<Arc<Path>, Result<i64, String>> = SharedReads::new();
     let path = Arc::clone(file);
     READS.read(Arc::clone(file), move || read_number_blocking(&path)).await
 }
 
-fn read_number_blocking(file: &Path) -> Result<Option<i64>, String> {
+fn read_number_blocking(file: &Path) -> Result<i64, String> {
     let display_path = file.display();
     match read_without_comments(file) {
-        Ok(text) if text.trim().is_empty() => Ok(Some(0)),
-        Ok(text) => Ok(text.trim().parse().ok()),
+        Ok(text) if text.trim().is_empty() => Ok(0),
+        // Never quote the contents: the agent may be able to read files that the document's author cannot.
+        Ok(text) => {
+            text.trim().parse().map_err(|_| format!("{display_path} does not contain a number"))
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             sandbox_paths::hidden_path_hint(file)
-                .map_or(Ok(Some(0)), |cause| Err(format!("{display_path}: {cause}")))
+                .map_or(Ok(0), |cause| Err(format!("{display_path}: {cause}")))
         }
         Err(error) => Err(format!("{display_path}: {}", error_text(&error))),
     }
@@ -98,7 +95,7 @@ mod tests {
             assert_eq!(run(&file).await, expected, "{text:?}");
         }
         fs::write(&file, b"\xff\xfe3\0\r\0\n\0").unwrap();
-        assert_eq!(read_number(&file).await, Ok(Some(3)), "UTF-16");
+        assert_eq!(read_number(&file).await, Ok(3), "UTF-16");
         let result = run(&directory.path().into()).await;
         assert_eq!(
             result,

@@ -48,20 +48,20 @@ impl GrpcProbe {
         target: &Target,
         encryption: Option<&Encryption>,
     ) -> ProbeResult {
-        let connection = match connect_with_optional_tls(target, encryption).await {
-            Ok(connection) => connection,
-            Err(result) => return result,
-        };
-        let target = target.address;
-        let failed =
-            |reason: &str| ProbeResult::Failed(format!("{}: {reason}", self.describe(target)));
         let scheme = if encryption.is_some() { "https" } else { "http" };
-        let authority = authority(self.host.as_deref(), target);
+        let authority = authority(self.host.as_deref(), target.address);
         let origin: Uri = match format!("{scheme}://{authority}/").parse() {
             Ok(origin) => origin,
             Err(error) => {
                 return ProbeResult::NotRun(format!("cannot build the gRPC request: {error}"));
             }
+        };
+        let connection = match connect_with_optional_tls(target, encryption).await {
+            Ok(connection) => connection,
+            Err(result) => return result,
+        };
+        let failed = |reason: &str| {
+            ProbeResult::Failed(format!("{}: {reason}", self.describe(target.address)))
         };
         // The HTTP/2 tasks end with this call, regardless of the peer.
         let tasks = Tasks::default();

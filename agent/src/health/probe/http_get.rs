@@ -72,13 +72,8 @@ impl HttpProbe {
             Ok(headers) => headers,
             Err(result) => return result,
         };
-        let connection = match connect_with_optional_tls(target, encryption).await {
-            Ok(connection) => connection,
-            Err(result) => return result,
-        };
-        let (target, encrypted) = (target.address, encryption.is_some());
-        let url = self.url(target, encrypted);
-        let mut request = match self.build_request(target, encrypted) {
+        let url = self.url(target.address, encryption.is_some());
+        let mut request = match self.build_request(target.address, encryption.is_some()) {
             Ok(mut request) => {
                 request.headers_mut().extend(headers);
                 request
@@ -86,6 +81,10 @@ impl HttpProbe {
             Err(error) => {
                 return ProbeResult::NotRun(format!("cannot build the HTTP request: {error}"));
             }
+        };
+        let connection = match connect_with_optional_tls(target, encryption).await {
+            Ok(connection) => connection,
+            Err(result) => return result,
         };
         let read = |response| self.check_response(response, &url, at_timeout);
         let interim = InterimResponses::default();

@@ -17,19 +17,6 @@ pub(crate) struct ItemDetail {
     pub(super) since_unix_ms: u64,
     /// The error of the check that made the item fail.
     pub(super) error: Option<String>,
-    /// Why the item cannot be checked.
-    pub(super) obstacle: Option<String>,
-}
-
-/// Returns a warning for each item that cannot be checked.
-pub(crate) fn unchecked_item_warnings(details: &ItemDetails) -> Vec<String> {
-    let warning = |(name, detail): (&String, &ItemDetail)| {
-        let reason = detail.obstacle.as_ref()?;
-        Some(format!(
-            "the tracked item `{name}` cannot be checked, so its state is unknown: {reason}"
-        ))
-    };
-    details.iter().filter_map(warning).collect()
 }
 
 /// Returns an item's result, and its warning if it fails.
@@ -53,19 +40,13 @@ pub(crate) fn item_statuses(
 ) -> Vec<v1::TrackedItem> {
     let status = |(name, tracker): (&String, &Tracker)| {
         let (result, warning) = result_of(readings.0.get(name));
-        let ItemDetail { since_unix_ms, error, obstacle } =
-            details.get(name).cloned().unwrap_or_default();
+        let ItemDetail { since_unix_ms, error } = details.get(name).cloned().unwrap_or_default();
         let error = error.map(|error| without_item_name(&error, name, &tracker.target));
-        let (result, reason) = match (warning, obstacle) {
-            (Some(warning), _) => (result, error.unwrap_or_else(|| warning.clone())),
-            (None, Some(obstacle)) => (TrackResult::Pending, obstacle),
-            (None, None) => (result, String::new()),
-        };
         v1::TrackedItem {
             kind: kind(&tracker.target).to_owned(),
             name: name.clone(),
             result: result.name().to_owned(),
-            reason,
+            reason: warning.map(|it| error.unwrap_or_else(|| it.clone())).unwrap_or_default(),
             since_unix_ms,
             mandatory: tracker.mandatory,
             weight: tracker.weight,
@@ -111,10 +92,8 @@ mod tests {
         readings.0.insert("haproxy".into(), Reading::Fails("a tracked process fails".into()));
         readings.0.insert("uplink".into(), Reading::Adds(10, None));
         let error = Some("no `haproxy` process is running".into());
-        let details = ItemDetails::from([(
-            "haproxy".into(),
-            ItemDetail { since_unix_ms: 7, error, obstacle: None },
-        )]);
+        let details =
+            ItemDetails::from([("haproxy".into(), ItemDetail { since_unix_ms: 7, error })]);
         let line = |it: v1::TrackedItem| {
             let v1::TrackedItem { kind, name, result, reason, since_unix_ms, mandatory, weight } =
                 it;

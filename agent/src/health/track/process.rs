@@ -1,11 +1,10 @@
 //! Finds tracked processes in `/proc`, using blocking I/O.
 
 use std::fs;
-use std::io::{self, Read as _};
+use std::io::Read as _;
 use std::time::Duration;
 
 use crate::config::Process;
-use crate::exhaustion::is_exhaustion;
 
 /// Maximum length in bytes of a process name in the kernel.
 const MAX_COMM_LEN: usize = 15;
@@ -15,59 +14,47 @@ pub(super) const FAILED_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the PIDs of matching processes. Without an upper limit, it returns only as many as the quorum needs, and
 /// skips the scan of `/proc` while `known_pids` has them.
-///
-/// # Errors
-///
-/// If `/proc` cannot be listed, or the agent lacks the descriptors or the memory to read it.
-pub(crate) fn find_matching(wanted: &Process, known_pids: Vec<u32>) -> io::Result<Vec<u32>> {
+pub(crate) fn find_matching(wanted: &Process, mut known_pids: Vec<u32>) -> Vec<u32> {
     let mut needed = usize::MAX;
     if *wanted.quorum.end() == u32::MAX {
         needed = usize::try_from(*wanted.quorum.start()).unwrap_or(usize::MAX);
-        let still_matching = select_matching(wanted, known_pids, needed)?;
-        if still_matching.len() >= needed {
-            return Ok(still_matching);
+        known_pids.retain(|pid| process_matches(wanted, *pid));
+        if known_pids.len() >= needed {
+            return known_pids;
         }
     }
-    let entries = fs::read_dir("/proc")?.flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    select_matching(wanted, pids, needed)
-}
-
-fn select_matching(
-    wanted: &Process,
-    pids: impl IntoIterator<Item = u32>,
-    limit: usize,
-) -> io::Result<Vec<u32>> {
-    let if_matching = |pid| match process_matches(wanted, pid) {
-        Ok(true) => Some(Ok(pid)),
-        Err(error) if is_exhaustion(&error) => Some(Err(error)),
-        // The process may have ended, or be hidden.
-        Ok(false) | Err(_) => None,
-    };
-    pids.into_iter().filter_map(if_matching).take(limit).collect()
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .filter(|pid| process_matches(wanted, *pid))
+        .take(needed)
+        .collect()
 }
 
 /// Uses a single read, because a scan calls it for every process.
-fn has_name(pid: u32, name: &[u8]) -> io::Result<bool> {
+fn has_name(pid: u32, name: &[u8]) -> bool {
     let mut buffer = [0; 64];
-    let length = fs::File::open(format!("/proc/{pid}/comm"))?.read(&mut buffer)?;
-    Ok(buffer[..length].trim_ascii_end() == &name[..name.len().min(MAX_COMM_LEN)])
+    let length =
+        fs::File::open(format!("/proc/{pid}/comm")).and_then(|mut it| it.read(&mut buffer));
+    length.is_ok_and(|length| {
+        buffer[..length].trim_ascii_end() == &name[..name.len().min(MAX_COMM_LEN)]
+    })
 }
 
-fn process_matches(wanted: &Process, pid: u32) -> io::Result<bool> {
-    let read = |file: &str| fs::read(format!("/proc/{pid}/{file}"));
-    if !wanted.full_command && !has_name(pid, wanted.name.as_bytes())? {
-        return Ok(false);
+fn process_matches(wanted: &Process, pid: u32) -> bool {
+    let read = |file: &str| fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    if !wanted.full_command && !has_name(pid, wanted.name.as_bytes()) {
+        return false;
     }
-    let line = String::from_utf8_lossy(&read("cmdline")?).into_owned();
+    let line = String::from_utf8_lossy(&read("cmdline")).into_owned();
     let argv: Vec<&str> = line.split_terminator('\0').collect();
     let Some((program, arguments)) = argv.split_first() else {
         // Kernel threads, such as nfsd, and zombies have no command line.
-        return Ok(!wanted.full_command
+        return !wanted.full_command
             && has_arguments(wanted, &[])
-            && is_alive(&String::from_utf8_lossy(&read("stat")?)));
+            && is_alive(&String::from_utf8_lossy(&read("stat")));
     };
-    Ok((!wanted.full_command || *program == wanted.name) && has_arguments(wanted, arguments))
+    (!wanted.full_command || *program == wanted.name) && has_arguments(wanted, arguments)
 }
 
 /// Whether a `/proc/PID/stat` line shows a process that is not a zombie or dead. The state follows the name, which may
@@ -104,7 +91,7 @@ mod tests {
                 matching: matching.into(),
                 quorum: 1..=9,
             };
-            find_matching(&wanted, Vec::new()).unwrap().contains(&pid)
+            find_matching(&wanted, Vec::new()).contains(&pid)
         };
         let pid = child.id();
         let wait_until_found_is = |found: bool| {
@@ -133,7 +120,7 @@ mod tests {
         };
         // A PID namespace shows no kernel threads.
         assert_eq!(
-            process_matches(&wanted, 2).unwrap_or(false),
+            process_matches(&wanted, 2),
             fs::read_to_string("/proc/2/comm").is_ok_and(|name| name == "kthreadd\n")
         );
     }
@@ -151,7 +138,7 @@ mod tests {
                 matching: "exact".into(),
                 quorum,
             };
-            find_matching(&wanted, vec![u32::MAX]).unwrap().len()
+            find_matching(&wanted, vec![u32::MAX]).len()
         };
         assert!((0..500).any(|_| {
             std::thread::sleep(Duration::from_millis(10));

@@ -13,7 +13,6 @@ use lvsmesh_core::state::State;
 use super::{LocalNode, Snapshot};
 use crate::fleet::reports::fleet_view::LOG_LAG_WARNING;
 use crate::health::track::by_set::unknown_set_warnings;
-use crate::health::track::item_status::unchecked_item_warnings;
 use crate::reconcile::NodeReport;
 
 impl LocalNode {
@@ -30,7 +29,6 @@ impl LocalNode {
         warnings.extend(self.outdated_set_warnings());
         warnings.extend_from_slice(&report.warnings);
         warnings.extend(tracking_and_notify_warnings(snapshot));
-        warnings.extend(unchecked_item_warnings(&self.tracked_details.borrow()));
         warnings.extend(self.observer.faults.config_warning.borrow().clone());
         warnings.extend(snapshot.routes.warnings());
         warnings.extend(snapshot.checks.warnings());
