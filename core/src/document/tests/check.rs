@@ -135,7 +135,7 @@ fn name_that_tls_does_not_allow_is_refused_unless_it_is_already_stored() {
         set_path(&mut tree, "pools.0.check.host", Some(host.into()));
         decode(&tree).unwrap()
     };
-    let empty = model::Document::default();
+    let empty = Document::default();
     for host in ["web.1", "a..example", "-a.example", "a-.example", "."] {
         let stored = document_with("https", host);
         let paths = Vec::from_iter(added_violations(&stored, &empty).into_iter().map(|it| it.path));

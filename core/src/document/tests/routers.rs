@@ -89,7 +89,7 @@ fn virtual_router_advertises_at_most_255_addresses() {
     );
 }
 
-fn numbered_addresses(prefix: &str, count: usize) -> Vec<std::net::IpAddr> {
+fn numbered_addresses(prefix: &str, count: usize) -> Vec<IpAddr> {
     (1..=count).map(|host| format!("{prefix}{host}").parse().unwrap()).collect()
 }
 
@@ -99,7 +99,7 @@ fn group_advertises_what_fits_into_an_advert() {
         let addresses =
             [numbered_addresses(prefix, advertised), numbered_addresses("fd01::", excluded)];
         let vip = model::Vip { excluded, ..model::Vip::new("a", "eth0", 1, addresses.concat()) };
-        let found = faults(&model::Document { vips: vec![vip], ..model::Document::default() });
+        let found = faults(&Document { vips: vec![vip], ..Document::default() });
         let of_counts = found.into_iter().filter(|it| it.message.contains("addresses: expected"));
         Vec::from_iter(of_counts.map(|it| format!("{}: {}", it.path, it.message))).concat()
     };
@@ -117,8 +117,8 @@ fn more_than_20_advertised_addresses_need_level_11() {
         vip
     };
     let needed_by = |vips: Vec<model::Vip>| {
-        let document = model::Document { vips, ..model::Document::default() };
-        let needs = crate::document::feature_level::needs(&document).into_iter();
+        let document = Document { vips, ..Document::default() };
+        let needs = feature_level::needs(&document).into_iter();
         Vec::from_iter(needs.filter(|it| it.path.starts_with("vips")).map(|it| it.path)).concat()
     };
     let large = group("eth0", "10.0.0.", 30);
