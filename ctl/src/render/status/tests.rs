@@ -52,6 +52,7 @@ fn healthy_status() -> StatusResponse {
             takeover_obstacle: None,
             takeover_risk: None,
             unserved_addresses: Vec::new(),
+            advertised: false,
             failover_set: String::new(),
             unclaimed_reason: String::new(),
             name: "web".into(),

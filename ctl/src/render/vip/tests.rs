@@ -24,6 +24,7 @@ fn status_with_holder(holder: &str) -> StatusResponse {
         takeover_obstacle: None,
         takeover_risk: None,
         unserved_addresses: Vec::new(),
+        advertised: false,
         failover_set: String::new(),
         unclaimed_reason: String::new(),
         name: "web".into(),
