@@ -202,7 +202,7 @@ fn removals_are_immediate_again_once_an_answer_has_every_server() {
     site.assert_follows_at_once(hosts(11));
 
     site.room = 8;
-    (0..30).for_each(|_| _ = site.poll_fresh());
+    (0..30).for_each(|_| drop(site.poll_fresh()));
     site.zone = hosts(5);
     assert!((2..=LISTINGS_UNTIL_REMOVAL).contains(&site.answers_until_synced()));
     site.assert_follows_at_once(hosts(4));
