@@ -29,9 +29,10 @@ pub fn remove_overlapping(
     addresses: &[IpNet],
     vips: &BTreeSet<IpAddr>,
 ) {
-    for own in addresses.iter().filter(|it| !vips.contains(&it.addr())) {
-        candidates.retain(|vip| !own.contains(&vip.addr()) && !vip.contains(&own.addr()));
-    }
+    candidates.retain(|vip| {
+        let overlaps = |own: &IpNet| own.contains(&vip.addr()) || vip.contains(&own.addr());
+        !addresses.iter().any(|own| overlaps(own) && !vips.contains(&own.addr()))
+    });
 }
 
 #[cfg(test)]
