@@ -47,6 +47,7 @@ mod context;
 mod effect;
 mod engine;
 mod group;
+mod groups;
 mod heartbeat;
 mod holder_signs;
 mod input;

@@ -1,11 +1,11 @@
 //! The engine's entry points, and the settings and timers of its groups.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::context::Context;
 use super::effect::Effect;
 use super::group::{Group, pace_surveys};
+use super::groups::Groups;
 use super::input::{GroupId, Input, Link};
 use super::named_set::NamedSets;
 use super::pacing::Pacing;
@@ -30,7 +30,7 @@ pub struct Engine {
     pub(super) lease: Lease,
     /// Effect buffer of the lease. Boxed because it is large, and moved out during a step.
     pub(super) lease_effects: Option<Box<lease::Effects>>,
-    pub(super) groups: BTreeMap<GroupId, Group>,
+    pub(super) groups: Groups,
     /// Whether a group has changed since the last timer. Many change in one batch of inputs.
     have_groups_changed: bool,
     pub(super) settings: NodeSettings,
@@ -42,8 +42,6 @@ pub struct Engine {
     /// When the caller should next run the engine. A much later step shows a stall.
     next_step_due_at: Mono,
     pub(super) last_timer_at: Mono,
-    /// The result of [`Self::deadline`], which visits every group, if no step has run since it was computed.
-    cached_deadline: Option<Mono>,
     /// The release margin of the timing profile, and the one in use.
     release_margins: (Duration, Duration),
     /// The group whose timers run first in the next step, so that none starves.
@@ -58,7 +56,7 @@ impl Engine {
         Self {
             lease: Lease::new(config, restart_wait_until),
             lease_effects: None,
-            groups: BTreeMap::new(),
+            groups: Groups::default(),
             have_groups_changed: false,
             settings: NodeSettings::initial(config.timing.longest().promise),
             tenure: TenureState::default(),
@@ -67,7 +65,6 @@ impl Engine {
             reported_standing: Standing::default(),
             next_step_due_at: Mono(u64::MAX),
             last_timer_at: Mono(0),
-            cached_deadline: None,
             release_margins: (config.timing.release_margin, config.timing.release_margin),
             next_group: GroupId(0),
             pacing: Pacing::default(),
@@ -112,11 +109,7 @@ impl Engine {
     /// Returns when the next [`Input::Timer`] is due, or `Mono(u64::MAX)` if none is needed.
     #[must_use]
     pub fn deadline(&self) -> Mono {
-        self.cached_deadline.unwrap_or_else(|| self.compute_deadline())
-    }
-
-    fn compute_deadline(&self) -> Mono {
-        let groups = self.groups.values().filter_map(Group::deadline);
+        let groups = self.groups.overview().deadline.into_iter();
         groups
             .chain(self.tenure.renewed_at)
             .chain(self.stall_check_at())
@@ -126,7 +119,6 @@ impl Engine {
 
     /// Processes one input, and appends the effects to `out`.
     pub fn step(&mut self, now: Mono, input: Input, out: &mut Vec<Effect>) {
-        self.cached_deadline = None;
         let first_effect = out.len();
         self.notice_stall(now, out);
         self.notice_lease_expiry(now, &input, out);
@@ -264,7 +256,6 @@ impl Engine {
             );
             self.send_heartbeats(now, out);
             self.last_timer_at = now;
-            self.cached_deadline = Some(self.compute_deadline());
             self.next_step_due_at = self.deadline().max(now);
         }
     }
@@ -405,7 +396,7 @@ impl Engine {
             Some(_) => Some(FallbackInput::Contact),
             None => self.tenure.is_unleased_table_ready().then_some(FallbackInput::Ready),
         };
-        for (id, group) in &mut self.groups {
+        for (id, group) in self.groups.iter_mut() {
             let context = &mut Context { now, settings: &self.settings, id: *id, out };
             group.record_poll(polled_at, context);
             if let Some(input) = lease_input.filter(|_| group.is_in_default_set()) {
@@ -418,6 +409,9 @@ impl Engine {
 
     /// Runs the timers of the groups that are due, as far as one step allows. The groups take turns.
     fn run_group_timers(&mut self, now: Mono, out: &mut Vec<Effect>) {
+        if self.groups.overview().deadline.is_none_or(|deadline| now < deadline) {
+            return;
+        }
         let in_turn =
             self.groups.range(self.next_group..).chain(self.groups.range(..self.next_group));
         let due =
@@ -463,7 +457,7 @@ impl Engine {
         out: &mut Vec<Effect>,
         mut action: impl FnMut(&mut Group, &mut Context<'_>),
     ) {
-        for (id, group) in &mut self.groups {
+        for (id, group) in self.groups.iter_mut() {
             group.change(&mut Context { now, settings: &self.settings, id: *id, out }, &mut action);
         }
     }

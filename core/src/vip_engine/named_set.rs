@@ -153,7 +153,7 @@ impl Engine {
 
     pub(super) fn index_named_sets(&mut self) {
         self.named.sets.values_mut().for_each(|set| set.groups.clear());
-        for (id, group) in &self.groups {
+        for (id, group) in self.groups.iter() {
             if let Some(set) = self.named.sets.get_mut(&group.vip().failover_set) {
                 set.groups.push(*id);
             }

@@ -29,7 +29,7 @@ impl Engine {
             .iter()
             .map(|groups| (groups.iter().map(|(id, _)| *id).collect(), RouterAddresses::of(groups)))
             .collect();
-        for (id, group) in &mut self.groups {
+        for (id, group) in self.groups.iter_mut() {
             let router = routers.iter().find(|(ids, _)| ids.contains(id));
             if group.set_router_addresses(router.map(|(_, addresses)| addresses)) {
                 self.shared_routers.changed.push(*id);
@@ -70,7 +70,10 @@ impl Engine {
         let advertiser = best.map(|(id, _)| id);
         for id in ids {
             let is_advertiser = Some(*id) == advertiser;
-            if self.groups.get_mut(id).is_some_and(|group| group.set_advertiser(is_advertiser)) {
+            // A mutable borrow in each step would discard the overview of the groups.
+            if self.groups.get(id).is_some_and(|group| group.is_advertiser() != is_advertiser)
+                && self.groups.get_mut(id).is_some_and(|group| group.set_advertiser(is_advertiser))
+            {
                 changed.push(*id);
             }
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::effect::Effect;
 use super::engine::Engine;
-use super::group::{Group, GroupState};
+use super::groups::Overview;
 use super::holder_signs::HolderSign;
 use super::input::Input;
 use crate::lease::{self, GrowthCause, Loss, Message, Phase, Profile, Span, Standing, Timing};
@@ -250,7 +250,7 @@ impl Engine {
 
     fn awaits_reelection(&self, now: Mono) -> bool {
         now < self.tenure.withholds_votes_until
-            && self.default_groups().any(Group::is_held_without_lease)
+            && self.groups.overview().default_set.is_held_without_lease
     }
 
     /// Handles the expiry of the lease before an input that was queued during a stall. Otherwise a group would treat a
@@ -306,10 +306,8 @@ impl Engine {
 
     /// Emits [`Effect::Holding`] and [`Effect::Tenure`] if they have changed.
     pub(super) fn update_tenure(&mut self, now: Mono, out: &mut Vec<Effect>) {
-        let is_held_without_lease =
-            !self.tenure.has_lease && self.default_groups().any(Group::is_held_without_lease);
-        let holds_named_set =
-            self.groups().any(|group| !group.is_in_default_set() && group.counts_as_held());
+        let Overview { default_set, holds_named_set, .. } = self.groups.overview();
+        let is_held_without_lease = !self.tenure.has_lease && default_set.is_held_without_lease;
         self.tenure
             .set_holding(self.tenure.has_lease || is_held_without_lease || holds_named_set, out);
         let status = self.lease.status(now);
@@ -318,15 +316,13 @@ impl Engine {
             // A move of the VIPs is complete only when every group is claimed or blocked.
             Some(Phase::Holding)
                 if self.tenure.published == (Tenure::Holding { epoch })
-                    || !self.default_groups().any(Group::is_about_to_claim) =>
+                    || !default_set.is_about_to_claim =>
             {
                 Tenure::Holding { epoch }
             }
             Some(Phase::Holding | Phase::Preparing { .. }) => Tenure::Preparing { epoch },
             Some(Phase::Asking) | None => {
-                if is_held_without_lease
-                    || self.default_groups().any(|group| group.state() == GroupState::Probing)
-                {
+                if is_held_without_lease || default_set.is_probing {
                     let epoch = unleased.map_or(status.voted_term, |tenure| tenure.epoch);
                     // A holder that has kept a group still has the IPVS table from its lease.
                     let is_table_ready = is_held_without_lease
@@ -350,15 +346,16 @@ impl Engine {
     /// Passes this node's rank and eligibility to the lease state machine. A holder without a lease ranks first, so
     /// that it wins the next election.
     pub(super) fn update_election_rank(&mut self, now: Mono, out: &mut Vec<Effect>) {
-        let has_rival = self.default_groups().any(|group| group.rival(now).is_some());
+        let default_set = self.groups.overview().default_set;
+        let has_rival = default_set.has_rival(now);
         if !std::mem::replace(&mut self.tenure.has_rival, has_rival) && has_rival {
             // The holder has just lost its lease, and still serves.
             self.lease.delay_campaign(now, self.reelection_period());
         }
         let reported = self.reported_standing;
-        let rank = if self.default_groups().any(Group::is_held_without_lease) {
+        let rank = if default_set.is_held_without_lease {
             0
-        } else if self.default_groups().any(|group| group.may_have_other_unleased_holder(now)) {
+        } else if default_set.may_have_other_unleased_holder(now) {
             reported.rank.saturating_add(UNLEASED_HOLDER_RANK_PENALTY)
         } else {
             reported.rank

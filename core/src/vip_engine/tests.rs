@@ -6,6 +6,7 @@ mod first_claim;
 mod many_addresses;
 mod named_sets;
 mod other_routers;
+mod overview;
 mod pauses;
 mod routes;
 mod shared_routers;
@@ -113,6 +114,7 @@ impl Director {
     fn step(&mut self, input: Input) {
         let mut effects = Vec::new();
         self.engine.step(self.now, input, &mut effects);
+        overview::assert_overview_matches_the_groups(&self.engine, self.now);
         self.effects.extend(effects.iter().cloned());
         for effect in effects {
             if let Effect::Lease(lease::Effect::Send {

@@ -250,6 +250,11 @@ impl Coexist {
         self.foreign_master.map(|record| record.expires_at)
     }
 
+    /// Like [`Self::foreign_expiry`], if that master is a member without a lease.
+    pub(crate) fn member_expiry(&self) -> Option<Mono> {
+        self.foreign_master.filter(|record| record.master.member).map(|record| record.expires_at)
+    }
+
     /// Sets the priority that this node advertises under a lease.
     pub const fn set_priority(&mut self, priority: u8) {
         self.advert_priority = priority;

@@ -156,11 +156,13 @@ impl Group {
             && self.vrid_owner().is_none()
     }
 
-    /// Whether another member may hold the VIPs without a lease: its adverts arrive, or it is too early to rule that
-    /// out.
-    pub(in crate::vip_engine) fn may_have_other_unleased_holder(&self, now: Mono) -> bool {
-        let is_listening =
-            self.fallback.config().policy != Policy::Strict && now < self.routers.listening_until;
-        is_listening || self.coexist.foreign(now).is_some_and(|master| master.member)
+    /// Returns until when there is a [rival](Self::rival), unless it advertises again.
+    pub(in crate::vip_engine) fn rival_until(&self) -> Option<Mono> {
+        self.coexist.member_expiry()
+    }
+
+    /// Returns until when it is too early to rule out that another member holds the VIPs without a lease.
+    pub(in crate::vip_engine) fn listens_for_rivals_until(&self) -> Option<Mono> {
+        (self.fallback.config().policy != Policy::Strict).then_some(self.routers.listening_until)
     }
 }
