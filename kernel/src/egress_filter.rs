@@ -17,6 +17,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use lvsmesh_core::time::{Mono, nanos};
 use nix::errno::Errno;
@@ -132,6 +133,22 @@ pub struct EgressFilter {
     program: Arc<Program>,
     mapped_slots: &'static [AtomicU64],
     free_slots: Vec<u32>,
+}
+
+/// The two clocks between which a deadline is converted. An old reading never makes a deadline pass late.
+#[derive(Clone, Copy, Debug)]
+pub struct ClockReading {
+    boot: Duration,
+    raw: Mono,
+}
+
+impl ClockReading {
+    #[must_use]
+    pub fn now() -> Self {
+        // In this order a pause between the two clock reads makes the deadline earlier.
+        let boot = boot_now();
+        Self { boot, raw: raw_now() }
+    }
 }
 
 /// The eBPF program without its maps. It is separate because attaching can block while the kernel loads modules.
@@ -260,10 +277,12 @@ impl EgressFilter {
     /// the tick length, which chronyd uses, and by 500 ppm through the frequency (adjtimex(2)). The remaining time is
     /// shortened by that much, because `CLOCK_BOOTTIME` may be the slower clock.
     pub fn open_until(&self, slot: &Slot, until: Mono) {
-        // In this order a pause between the two clock reads makes the deadline earlier.
-        let boot = boot_now();
-        let remaining = until.remaining(raw_now());
-        let remaining = remaining * 898 / 1000;
+        self.open_from(slot, until, ClockReading::now());
+    }
+
+    /// Like [`Self::open_until`], with one reading of the clocks for many slots.
+    pub fn open_from(&self, slot: &Slot, until: Mono, ClockReading { boot, raw }: ClockReading) {
+        let remaining = until.remaining(raw) * 898 / 1000;
         let deadline = if remaining.is_zero() { 0 } else { nanos(boot.saturating_add(remaining)) };
         self.slot_word(slot, 0).store(deadline, Ordering::Release);
     }

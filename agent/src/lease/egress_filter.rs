@@ -19,7 +19,7 @@ use lvsmesh_core::doctor::process_privileges::GATE;
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::Errno;
-use lvsmesh_kernel::egress_filter::{EgressFilter, Guarded, Program, Slot};
+use lvsmesh_kernel::egress_filter::{ClockReading, EgressFilter, Guarded, Program, Slot};
 use lvsmesh_kernel::vip_netlink_socket::RouteSocket;
 
 use super::commands::{LeaseCommand, LeaseInputs};
@@ -341,9 +341,14 @@ impl FilterManager {
     }
 
     /// Lets a group's announcements pass until `until`.
-    pub(super) fn set_deadline(&self, armed: &FilterRegistration, until: Mono) {
+    pub(super) fn set_deadline(
+        &self,
+        armed: &FilterRegistration,
+        until: Mono,
+        clocks: ClockReading,
+    ) {
         if let Ok(filter) = &self.filter {
-            filter.open_until(&armed.deadline_slot, until);
+            filter.open_from(&armed.deadline_slot, until, clocks);
         }
     }
 

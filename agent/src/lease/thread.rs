@@ -34,6 +34,7 @@ use std::time::Duration;
 use lvsmesh_core::lease;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::Input;
+use lvsmesh_kernel::egress_filter::ClockReading;
 use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use tokio::sync::watch;
 
@@ -163,12 +164,20 @@ impl LeaseThread {
         self.step(Input::Timer { polled_at });
         // Answer only after reading everything that could show that another node is now the holder.
         self.answer_requests();
-        self.for_each_group(|group, context| group.extend_filter_deadline(context));
+        self.extend_filter_deadlines();
         self.context().continue_removals();
         self.run_periodic_checks();
         self.publish_status_if_changed();
         self.publish_takeover_timing();
         self.exit_if_shutdown_complete();
+    }
+
+    /// Reads the clocks once for all groups. A deadline is a point in time, so a pause after that cannot extend it.
+    fn extend_filter_deadlines(&mut self) {
+        // In this order a suspend is either noticed, or follows the reading.
+        let clocks = ClockReading::now();
+        let Some(now) = self.clock.now_unless_suspended() else { return };
+        self.for_each_group(|group, context| group.extend_filter_deadline((now, clocks), context));
     }
 
     /// During shutdown, ends the loop after the RELINQUISH retransmission period, or once the lease has no timer left.

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::{Engine, Group, GroupEffect, GroupId};
 use lvsmesh_core::vrrp::Advert;
+use lvsmesh_kernel::egress_filter::ClockReading;
 use tokio::sync::watch;
 
 use super::{PendingRemovals, VipGroup};
@@ -72,30 +73,26 @@ impl VipGroup {
         permitted_until: impl Fn(Mono) -> Option<Mono>,
         context: &GroupContext<'_>,
     ) -> bool {
-        let is_permitted = self.set_filter_deadline(permitted_until, context);
-        if !is_permitted {
+        let Some(until) = context.clock.now_unless_suspended().and_then(permitted_until) else {
             context.counters.withheld.add();
+            return false;
+        };
+        if let Some(registration) = &self.filter_registration {
+            context.egress_filter.set_deadline(registration, until, ClockReading::now());
         }
-        is_permitted
+        true
     }
 
-    /// Sets the egress filter's deadline to the end of the group's permission to emit.
-    pub(in crate::lease) fn extend_filter_deadline(&self, context: &GroupContext<'_>) {
-        if self.filter_registration.is_some() {
-            self.set_filter_deadline(|now| context.engine.may_emit_until(self.id, now), context);
-        }
-    }
-
-    /// Returns whether there is a permission now.
-    fn set_filter_deadline(
+    /// Sets the egress filter's deadline to the end of the permission to emit that the group has at `now`.
+    pub(in crate::lease) fn extend_filter_deadline(
         &self,
-        permitted_until: impl Fn(Mono) -> Option<Mono>,
+        (now, clocks): (Mono, ClockReading),
         context: &GroupContext<'_>,
-    ) -> bool {
-        let until = context.clock.now_unless_suspended().and_then(permitted_until);
-        if let (Some(until), Some(registration)) = (until, &self.filter_registration) {
-            context.egress_filter.set_deadline(registration, until);
+    ) {
+        if let Some(registration) = &self.filter_registration
+            && let Some(until) = context.engine.may_emit_until(self.id, now)
+        {
+            context.egress_filter.set_deadline(registration, until, clocks);
         }
-        until.is_some()
     }
 }
