@@ -5,6 +5,7 @@
 //! target/debug/many_groups                                  # 250 groups, with three voters and with a pair
 //! target/debug/many_groups --rounds 2 --seconds 10 three    # a short run
 //! target/debug/many_groups --witness                        # an idle witness, with and without `preference`
+//! target/debug/many_groups --growth --groups 200            # what the groups add at rest, beside keepalived
 //! ```
 //!
 //! The fleet has default timing, and each group has one address with `attach: address`. If `LVSMESH_BASELINE` names the
@@ -12,6 +13,9 @@
 //!
 //! *Elections* is the rise of the Raft term from `lvsctl failover` to the end of the round. *Leases lost* counts those
 //! that expired. A client sends 200 datagrams a second to the last group.
+//!
+//! With `--growth`, all fleets and keepalived pairs run at once, with one group and with many, and advertise each group
+//! once a second.
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
 use std::path::PathBuf;
@@ -24,9 +28,10 @@ use lvsmesh_tests::document::{
     CLIENT, GROUP_NETWORK, LVS_1, LVS_2, RS_1, group_address, many_groups,
 };
 use lvsmesh_tests::fleet::{Fleet, Options as FleetOptions, reference_lab};
+use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::probe::{Echo, Prober};
 use lvsmesh_tests::process::compared_releases;
-use lvsmesh_tests::{eventually, timing};
+use lvsmesh_tests::{Lab, eventually, timing};
 
 const DIRECTORS: [&str; 2] = [LVS_1.0, LVS_2.0];
 /// Longer than the announcements after a claim.
@@ -46,6 +51,9 @@ struct Options {
     /// Only compare the idle CPU time of a witness with and without a `preference` in each group.
     #[arg(long)]
     witness: bool,
+    /// Only compare what going from one group to many adds to the idle CPU time of lvsmesh and of keepalived.
+    #[arg(long, conflicts_with = "witness")]
+    growth: bool,
     /// Measure only this kind of fleet.
     only: Option<Voters>,
 }
@@ -157,6 +165,72 @@ fn measure_witness(label: &str, fleet: &Fleet, options: &Options) {
     );
 }
 
+/// Starts a pair with the groups of [`many_groups`], whose first director is master.
+fn start_keepalived(groups: u8) -> ([Keepalived; 2], Lab) {
+    let lab = Lab::new(&[LVS_1, LVS_2]);
+    let pair = [(LVS_1.0, 150), (LVS_2.0, 100)].map(|(name, priority)| {
+        let instance = |vrid: u8| Instance {
+            name: format!("g{vrid}").leak(),
+            vrid,
+            priority,
+            ..Instance::backup(3, "1", &[group_address(vrid).into()])
+        };
+        Keepalived::start(&lab, lab.node(name), &Vec::from_iter((1..=groups).map(instance)))
+    });
+    pair[0].wait_for_state("MASTER", Duration::from_secs(40));
+    (pair, lab)
+}
+
+fn measure_growth(voters: Voters, options: &Options) {
+    let sizes = [1, options.groups];
+    let keepalived = sizes.map(start_keepalived);
+    let fleets = Vec::from_iter(compared_releases().into_iter().map(|(label, directory)| {
+        (label, sizes.map(|groups| start_fleet(voters, groups, directory.clone())))
+    }));
+    std::thread::sleep(SETTLING_TIME);
+
+    let start_meters = |lab: &Lab, directors: [&str; 2]| {
+        directors.map(|name| CpuMeter::start(&lab.node(name).namespace))
+    };
+    let all_fleets = || fleets.iter().flat_map(|(_, both)| both);
+    let find_holder = |fleet: &Fleet| wait_for_holder(fleet).expect("an idle fleet settles");
+    let holders = Vec::from_iter(all_fleets().map(find_holder));
+    let mut meters = Vec::from_iter(keepalived.iter().map(|(_, lab)| start_meters(lab, DIRECTORS)));
+    for (fleet, holder) in all_fleets().zip(&holders) {
+        let directors = if holder == LVS_1.0 { DIRECTORS } else { [LVS_2.0, LVS_1.0] };
+        meters.push(start_meters(&fleet.lab, directors));
+    }
+    std::thread::sleep(Duration::from_secs(options.seconds));
+    let readings = Vec::from_iter(meters.iter().map(|pair| pair.each_ref().map(CpuMeter::read)));
+
+    println!(
+        "| program | role | one group | all groups | added | added / keepalived's | by thread |"
+    );
+    println!("|---|---|---|---|---|---|---|");
+    let labels = ["keepalived"].into_iter().chain(fleets.iter().map(|(label, _)| *label));
+    for (program, label) in labels.enumerate() {
+        for (index, role) in ["holder", "standby"].into_iter().enumerate() {
+            let of = |program: usize| [0, 1].map(|size| &readings[2 * program + size][index]);
+            let [[one, all], reference] =
+                [program, 0].map(|it| of(it).map(|(total, _)| total.percent_of_a_core));
+            let (added, [(_, small), (_, large)]) = (all - one, of(program));
+            let by_thread = large.iter().filter_map(|(name, usage)| {
+                let before = small.get(name).map_or(0.0, |it| it.percent_of_a_core);
+                let added = usage.percent_of_a_core - before;
+                (added >= 0.02).then(|| format!("{name} {added:.2}"))
+            });
+            println!(
+                "| {label} | {role} | {one:.2} % | {all:.2} % | {added:.2} % | {:.1} | {} |",
+                added / (reference[1] - reference[0]),
+                Vec::from_iter(by_thread).join(", ")
+            );
+        }
+    }
+    if all_fleets().map(find_holder).ne(holders) {
+        println!("A fleet had an election meanwhile, so its holder and standby have swapped.");
+    }
+}
+
 fn main() {
     let options = Options::parse();
     timing::enable_realtime_probes();
@@ -175,6 +249,10 @@ fn main() {
             continue;
         }
         println!("\n{voters:?}, {} groups\n", options.groups);
+        if options.growth {
+            measure_growth(voters, &options);
+            continue;
+        }
         println!("| release | step | elections | leases lost | result |\n|---|---|---|---|---|");
         let mut idle_percent = Vec::new();
         for (label, directory) in compared_releases() {
