@@ -1,10 +1,11 @@
-//! Receiving ICMP errors on datagram sockets.
+//! Sending and receiving on connected datagram sockets that report ICMP errors.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd as _};
 
 use nix::sys::socket::sockopt::{Ipv4RecvErr, Ipv6RecvErr};
 use nix::sys::socket::{MsgFlags, recv, setsockopt};
+use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
@@ -21,6 +22,19 @@ pub fn enable_icmp_errors(socket: &impl AsFd, ipv6: bool) -> io::Result<()> {
         setsockopt(socket, Ipv4RecvErr, &true)?;
     }
     Ok(())
+}
+
+/// Sends a datagram. Unlike [`UdpSocket::send`], does not first wait for epoll to report that a new socket is writable.
+///
+/// # Errors
+///
+/// An error from the kernel, or the ICMP error of an earlier datagram.
+pub async fn send(socket: &UdpSocket, datagram: &[u8]) -> io::Result<()> {
+    match SockRef::from(socket).send(datagram) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => socket.send(datagram).await,
+        sent => sent,
+    }
+    .map(drop)
 }
 
 /// Waits for a datagram or a socket error. An error alone would not wake [`UdpSocket::recv`]. Truncates a datagram that

@@ -7,7 +7,7 @@ use lvsmesh_core::packet::internet_checksum;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 
-use crate::datagram_error_queue::{enable_icmp_errors, receive};
+use crate::datagram_error_queue::{enable_icmp_errors, receive, send};
 
 /// Length of the echo header: type, code, checksum, ID and sequence number.
 const HEADER_LEN: usize = 8;
@@ -58,7 +58,7 @@ impl EchoSocket {
             // On a ping socket the kernel sets the ID, and reports it as the local port.
             self.socket.local_addr()?.port().to_be_bytes()
         };
-        self.socket.send(&build_echo_request(self.ipv6, id, sequence)).await?;
+        send(&self.socket, &build_echo_request(self.ipv6, id, sequence)).await?;
         let mut buffer = [0; 256];
         loop {
             let length = receive(&self.socket, &mut buffer).await?;

@@ -132,8 +132,10 @@ async fn read_response<F: Future>(
         Ok(read(response).await)
     };
     tokio::select! {
-        result = receive => result,
+        // In this order, `read` gets what has arrived in the same poll.
+        biased;
         never = drive_connection => match never {},
+        result = receive => result,
     }
 }
 

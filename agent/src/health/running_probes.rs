@@ -39,10 +39,16 @@ impl InFlight {
         let mut changes = Vec::new();
         tokio::select! {
             biased;
-            Some(joined) = self.tasks.join_next() => match joined {
-                Ok((query, result)) => changes = checks.record_result(&query, result),
-                Err(error) => tracing::error!(%error, "a health check task panicked"),
-            },
+            Some(first) = self.tasks.join_next() => {
+                // Probes finish in batches, and each return makes the caller register all its wakers and timers anew.
+                let others = std::iter::from_fn(|| self.tasks.try_join_next());
+                for joined in std::iter::once(first).chain(others) {
+                    match joined {
+                        Ok((query, result)) => changes.extend(checks.record_result(&query, result)),
+                        Err(error) => tracing::error!(%error, "a health check task panicked"),
+                    }
+                }
+            }
             () = sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {
                 self.poll_tcp_connects(checks, &mut changes);
                 self.start_due_probes(checks, &mut changes);

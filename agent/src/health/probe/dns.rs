@@ -7,7 +7,7 @@ use hickory_resolver::proto::op::{Header, Message, MessageType, Query, ResponseC
 use hickory_resolver::proto::rr::{self, Name};
 use hickory_resolver::proto::serialize::binary::{BinDecodable as _, BinDecoder};
 use lvsmesh_core::model::{Lookup, RecordType};
-use lvsmesh_kernel::datagram_error_queue::receive;
+use lvsmesh_kernel::datagram_error_queue::{receive, send};
 
 use crate::health::connect::{ProbeResult, Target, classify_error, connect_udp};
 
@@ -28,47 +28,53 @@ impl From<&Lookup> for DnsProbe {
             RecordType::Soa => rr::RecordType::SOA,
             RecordType::Txt => rr::RecordType::TXT,
         };
-        Self(Query::query(name, record))
+        let question = Query::query(name, record);
+        let mut message = Message::query();
+        message.metadata.recursion_desired = true;
+        message.add_query(question.clone());
+        Self { question, request: message.to_vec().map_err(|error| error.to_string()) }
     }
 }
 
 /// The query of a DNS health check.
 #[derive(Clone, Debug)]
-pub(in crate::health) struct DnsProbe(Query);
+pub(in crate::health) struct DnsProbe {
+    question: Query,
+    /// The encoded message. Each probe replaces its first two bytes, the ID.
+    request: Result<Vec<u8>, String>,
+}
 
 impl DnsProbe {
     /// Describes the probe, as in `querying 10.0.0.3:53 for www.example.org. A`.
     pub(super) fn describe(&self, target: SocketAddr) -> String {
-        format!("querying {target} for {} {}", self.0.name(), self.0.query_type())
+        format!("querying {target} for {} {}", self.question.name(), self.question.query_type())
     }
 
     pub(super) async fn run(&self, target: &Target) -> ProbeResult {
-        let action = self.describe(target.address);
+        let action = || self.describe(target.address);
         // `Message::query` picks a random ID.
-        let mut message = Message::query();
-        message.metadata.recursion_desired = true;
-        message.add_query(self.0.clone());
-        let bytes = match message.to_vec() {
-            Ok(bytes) => bytes,
-            Err(error) => return ProbeResult::NotRun(format!("{action}: {error}")),
+        let id = Message::query().metadata.id;
+        let request = match &self.request {
+            Ok(request) => [&id.to_be_bytes()[..], &request[2..]].concat(),
+            Err(error) => return ProbeResult::NotRun(format!("{}: {error}", action())),
         };
         let socket = match connect_udp(target).await {
             Ok(socket) => socket,
             Err(result) => return result,
         };
-        if let Err(error) = socket.send(&bytes).await {
-            return classify_error(&action, &error);
+        if let Err(error) = send(&socket, &request).await {
+            return classify_error(&action(), &error);
         }
         let mut response = [0; MAX_RESPONSE_LEN];
         loop {
             let length = match receive(&socket, &mut response).await {
                 Ok(length) => length,
-                Err(error) => return classify_error(&action, &error),
+                Err(error) => return classify_error(&action(), &error),
             };
-            match self.check_response(&response[..length], message.metadata.id) {
+            match self.check_response(&response[..length], id) {
                 None => {}
                 Some(Ok(())) => return ProbeResult::Healthy,
-                Some(Err(reason)) => return ProbeResult::Failed(format!("{action}: {reason}")),
+                Some(Err(reason)) => return ProbeResult::Failed(format!("{}: {reason}", action())),
             }
         }
     }
@@ -89,7 +95,7 @@ impl DnsProbe {
             return Some(Err(metadata.response_code.to_string()));
         }
         let matches_query = counts.queries == 1
-            && Query::read(&mut decoder).is_ok_and(|question| question == self.0);
+            && Query::read(&mut decoder).is_ok_and(|question| question == self.question);
         Some(if matches_query {
             Ok(())
         } else {
@@ -176,6 +182,26 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn probes_ask_for_recursion_and_differ_in_their_ids() {
+        let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let target = server.local_addr().unwrap().into();
+        let dns_probe = DnsProbe::from(&Lookup::default());
+        let mut ids = std::collections::BTreeSet::new();
+        for _ in 0..5 {
+            let respond = async {
+                let mut query = [0; MAX_RESPONSE_LEN];
+                let (length, from) = server.recv_from(&mut query).await.unwrap();
+                let query = Message::from_vec(&query[..length]).unwrap();
+                assert!(query.metadata.recursion_desired);
+                ids.insert(query.metadata.id);
+                server.send_to(&encode(&response_to(query)), from).await.unwrap();
+            };
+            assert_eq!(tokio::join!(dns_probe.run(&target), respond).0, ProbeResult::Healthy);
+        }
+        assert!(ids.len() > 1, "{ids:?}");
+    }
+
+    #[tokio::test]
     async fn probe_times_out_when_flooded_with_junk_datagrams() {
         let address = spawn_server(|_| vec![vec![9; 300]; 2000]).await;
         let result = probe(address, Duration::from_millis(300)).await;
@@ -201,7 +227,7 @@ mod tests {
             let lookup = Lookup { name: "www.lab.test".into(), record: RecordType::A };
             let dns_probe = DnsProbe::from(&lookup);
             let mut message = Message::response(7, hickory_resolver::proto::op::OpCode::Query);
-            message.add_query(dns_probe.0.clone());
+            message.add_query(dns_probe.question.clone());
             let original = encode(&message);
             let mut changed = original.clone();
             for (index, byte) in changes {

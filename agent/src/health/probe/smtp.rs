@@ -4,7 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use tokio::io::{
-    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader, split,
+    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader,
 };
 
 use crate::health::connect::{ProbeResult, Target, connect};
@@ -13,6 +13,9 @@ use crate::scripts::program::first_line;
 /// Maximum total bytes read from the server. RFC 5321 §4.5.3.1.5 allows 512 bytes per line, and some greetings have
 /// many lines.
 const MAX_SESSION_LEN: u64 = 16 << 10;
+
+/// Holds a reply line of the maximum length. A longer one needs more reads.
+const READ_BUFFER_LEN: usize = 512;
 
 /// Maximum number of bytes of a reply line that are quoted in a failure reason.
 const MAX_QUOTED_LEN: usize = 200;
@@ -28,20 +31,21 @@ pub(super) async fn run(target: &Target, name: Option<&str>) -> ProbeResult {
         Err(result) => return result,
     };
     // RFC 5321 §4.1.4: a client without a name sends an address literal.
-    let name = match (name, connection.local_ip()) {
-        (Some(name), _) => name.to_owned(),
-        (None, Ok(IpAddr::V4(local_ip))) => format!("[{local_ip}]"),
-        (None, Ok(IpAddr::V6(local_ip))) => format!("[IPv6:{local_ip}]"),
-        (None, Err(error)) => return ProbeResult::NotRun(error.to_string()),
+    let helo = match name {
+        Some(name) => format!("HELO {name}\r\n"),
+        None => match connection.local_ip() {
+            Ok(IpAddr::V4(local_ip)) => format!("HELO [{local_ip}]\r\n"),
+            Ok(IpAddr::V6(local_ip)) => format!("HELO [IPv6:{local_ip}]\r\n"),
+            Err(error) => return ProbeResult::NotRun(error.to_string()),
+        },
     };
-    let (reader, mut writer) = split(connection);
-    let mut reader = BufReader::new(reader.take(MAX_SESSION_LEN));
+    let mut reader = BufReader::with_capacity(READ_BUFFER_LEN, connection.take(MAX_SESSION_LEN));
     let dialogue = async {
         expect_reply(&mut reader, "its greeting", Some(220)).await?;
         // Write errors are ignored, because the next read detects a broken connection.
-        let _sent = writer.write_all(format!("HELO {name}\r\n").as_bytes()).await;
+        let _sent = reader.get_mut().get_mut().write_all(helo.as_bytes()).await;
         expect_reply(&mut reader, "its reply to HELO", Some(250)).await?;
-        let _sent = writer.write_all(b"QUIT\r\n").await;
+        let _sent = reader.get_mut().get_mut().write_all(b"QUIT\r\n").await;
         expect_reply(&mut reader, "its reply to QUIT", None).await
     };
     match dialogue.await {

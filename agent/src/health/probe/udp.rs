@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use lvsmesh_core::model::{Exchange, Pattern};
-use lvsmesh_kernel::datagram_error_queue::receive;
+use lvsmesh_kernel::datagram_error_queue::{receive, send};
 
 use tokio::time::timeout;
 
@@ -46,15 +46,15 @@ impl UdpProbe {
     }
 
     pub(super) async fn run(&self, target: &Target) -> ProbeResult {
-        let action = Self::describe(target.address);
+        let action = || Self::describe(target.address);
         let socket = match connect_udp(target).await {
             Ok(socket) => socket,
             Err(result) => return result,
         };
         let mut buffer = vec![0; self.reply.as_ref().map_or(1, |reply| reply.len().max(1))];
         let received = loop {
-            if let Err(error) = socket.send(&self.payload).await {
-                return classify_error(&action, &error);
+            if let Err(error) = send(&socket, &self.payload).await {
+                return classify_error(&action(), &error);
             }
             let received = receive(&socket, &mut buffer);
             if !self.is_reply_optional() {
@@ -71,9 +71,9 @@ impl UdpProbe {
                 ProbeResult::Healthy
             }
             Ok(_) => {
-                ProbeResult::Failed(format!("{action}: the reply does not match `check.reply`"))
+                ProbeResult::Failed(format!("{}: the reply does not match `check.reply`", action()))
             }
-            Err(error) => classify_error(&action, &error),
+            Err(error) => classify_error(&action(), &error),
         }
     }
 }

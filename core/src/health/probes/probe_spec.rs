@@ -1,5 +1,6 @@
 //! Derives the probes of one real server from its pool's health checks.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use crate::model::{Check, CheckKind, Pool, RealServer, Service, Through, Vip};
 use crate::state::State;
 
 /// A probe's target and settings. Pools with an identical query share one probe.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
     /// The real server's address and the probed port.
     pub target: SocketAddr,
@@ -20,6 +21,25 @@ pub struct Query {
     pub agent: Option<Delegate>,
     /// The check's settings. The port is in `target`.
     pub settings: Arc<Check>,
+}
+
+/// Orders by the fields. Unlike `==`, `Arc`'s own `cmp` would compare shared settings with themselves, at the end of
+/// every search for a query.
+impl Ord for Query {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let Self { target, way, agent, settings } = self;
+        let by_settings = || match Arc::ptr_eq(settings, &other.settings) {
+            true => Ordering::Equal,
+            false => settings.cmp(&other.settings),
+        };
+        (target, way, agent).cmp(&(&other.target, &other.way, &other.agent)).then_with(by_settings)
+    }
+}
+
+impl PartialOrd for Query {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 /// Returns the distinct probes that the leader sends to a real server, or `None` if the pool has no such server.

@@ -276,7 +276,7 @@ impl ProbeScheduler {
         let queries: Vec<Query> = server.checks.iter().map(|(query, _)| query.clone()).collect();
         let is_routed = self.routed_pools.contains_key(&*key.0);
         for query in queries {
-            let old_deadline = self.query_deadline(&query);
+            let (old_deadline, _) = self.deadline_and_priority(&query);
             if let Some(server) = self.servers.get_mut(key) {
                 let known_failure = server
                     .replicated_fault
@@ -358,21 +358,12 @@ impl ProbeScheduler {
 
     /// Queues a probe that is not in flight.
     fn enqueue(&mut self, query: &Query) {
-        let Some(due) = self.query_deadline(query) else { return };
-        let queue = if self.is_probe_target_up(query) {
-            &mut self.queue.high_priority
-        } else {
-            &mut self.queue.low_priority
+        let (Some(due), priority) = self.deadline_and_priority(query) else { return };
+        let queue = match priority {
+            Priority::High => &mut self.queue.high_priority,
+            Priority::Low => &mut self.queue.low_priority,
         };
         queue.insert((due, query.clone()));
-    }
-
-    /// Whether any check that uses `query` has the real server up.
-    fn is_probe_target_up(&self, query: &Query) -> bool {
-        let subscribers = self.servers_by_query.get(query).into_iter().flatten();
-        let mut checks =
-            subscribers.filter_map(|key| self.servers.get(key)).flat_map(|it| &it.checks);
-        checks.any(|(candidate, check)| candidate == query && check.health() == Health::Up)
     }
 
     /// Returns the earliest deadline of a probe that may start, and that probe's priority. `High` wins a tie.
@@ -385,14 +376,18 @@ impl ProbeScheduler {
         high_priority.into_iter().chain(low_priority.map(|due| (due, Priority::Low))).min()
     }
 
-    /// Returns the earliest deadline among the checks that use `query`.
-    fn query_deadline(&self, query: &Query) -> Option<Mono> {
-        let subscribers = self.servers_by_query.get(query)?.iter();
+    /// Returns the earliest deadline among the checks that use `query`, and `High` if any has the real server up.
+    fn deadline_and_priority(&self, query: &Query) -> (Option<Mono>, Priority) {
+        let subscribers = self.servers_by_query.get(query).into_iter().flatten();
         let checks = subscribers.filter_map(|key| self.servers.get(key)).flat_map(|it| &it.checks);
-        checks
-            .filter(|(candidate, _)| candidate == query)
-            .filter_map(|(_, check)| check.deadline())
-            .min()
+        let (mut deadline, mut priority) = (None, Priority::Low);
+        for (_, check) in checks.filter(|(candidate, _)| candidate == query) {
+            deadline = [deadline, check.deadline()].into_iter().flatten().min();
+            if check.health() == Health::Up {
+                priority = Priority::High;
+            }
+        }
+        (deadline, priority)
     }
 
     /// Returns when the next probe is due, or `None` if the scheduler only waits for results.
