@@ -95,9 +95,11 @@ pub(super) async fn connect(target: &Target) -> Result<Box<dyn Connection>, Prob
     let connected: io::Result<Box<dyn Connection>> = async {
         let mut address = target.address;
         if let Some(VipPath { vip_sockets, forwarding_path, real_server }) = &target.vip_path {
-            if let Some(passage) = vip_sockets.open(*forwarding_path, *real_server).await? {
+            if let Some(passage) =
+                Box::pin(vip_sockets.open(*forwarding_path, *real_server)).await?
+            {
                 let seed = getrandom::u64().map_err(io::Error::other)?;
-                return Ok(Box::new(Stream::connect(passage, address, seed).await?) as _);
+                return Ok(Box::new(Box::pin(Stream::connect(passage, address, seed)).await?) as _);
             }
             // This machine is the real server, so packets for the VIP are delivered locally.
             address.set_ip(*real_server);
@@ -127,7 +129,8 @@ pub(super) async fn connect_with_optional_tls(
         encryption.map(|it| it.prepare(address)).transpose().map_err(ProbeResult::NotRun)?;
     let plain = connect(target).await?;
     let Some(handshake) = handshake else { return Ok(plain) };
-    match handshake.perform(plain).await {
+    // Boxed, because plain connections would carry the large future too.
+    match Box::pin(handshake.perform(plain)).await {
         Ok(encrypted) => Ok(Box::new(encrypted)),
         Err(reason) => Err(ProbeResult::Failed(format!("TLS with {address}: {reason}"))),
     }

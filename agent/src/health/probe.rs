@@ -118,7 +118,8 @@ impl ProbeKind {
         }
     }
 
-    /// Runs the probe. The caller enforces `limit`.
+    /// Runs the probe. The caller enforces `limit`. Large futures are boxed, so that the other kinds do not allocate
+    /// and move their size.
     async fn run(&self, target: &Target, limit: &TimeLimit) -> ProbeResult {
         match self {
             Self::Connect(encryption) => {
@@ -128,10 +129,10 @@ impl ProbeKind {
                 }
             }
             Self::Http(probe, encryption) => {
-                probe.run(target, encryption.as_ref(), &limit.result).await
+                Box::pin(probe.run(target, encryption.as_ref(), &limit.result)).await
             }
             Self::Command { allowed, name, dynamic } => {
-                allowed.probe(name, target.address, *dynamic, limit).await
+                Box::pin(allowed.probe(name, target.address, *dynamic, limit)).await
             }
             Self::File(file) => {
                 limit.result.get_or_init(|| ProbeResult::NotRun(file::describe_timeout(file)));
@@ -140,9 +141,9 @@ impl ProbeKind {
             Self::Dns(probe) => probe.run(target).await,
             Self::Smtp(name) => smtp::run(target, name.as_deref()).await,
             Self::Udp(probe) => probe.run(target).await,
-            Self::Grpc(probe, encryption) => probe.run(target, encryption.as_ref()).await,
+            Self::Grpc(probe, encryption) => Box::pin(probe.run(target, encryption.as_ref())).await,
             Self::Ping => ping::run(target.address).await,
-            Self::Delegate(remote) => remote.run().await,
+            Self::Delegate(remote) => Box::pin(remote.run()).await,
             Self::Unrunnable(result) => result.clone(),
         }
     }
@@ -296,6 +297,13 @@ mod tests {
                 assert!(matches!(result, ProbeResult::NotRun(_)), "{:?}: {result:?}", check.kind);
             }
         }
+    }
+
+    #[test]
+    fn probe_does_not_carry_the_state_of_larger_kinds() {
+        let target = SocketAddr::from(([192, 0, 2, 3], 80)).into();
+        let size = size_of_val(&ProbeKind::Ping.run(&target, &TimeLimit::new(Duration::ZERO)));
+        assert!(size <= 2048, "{size} bytes");
     }
 
     #[test]

@@ -89,7 +89,7 @@ impl HttpProbe {
         let read = |response| self.check_response(response, &url, at_timeout);
         let interim = InterimResponses::default();
         let response = if self.page.http2 {
-            exchange_http2(interim.limit_http2(connection), request, read).await
+            Box::pin(exchange_http2(interim.limit_http2(connection), request, read)).await
         } else {
             let connection = interim.limit_http1(connection, &mut request);
             exchange(connection, request, read).await
@@ -164,7 +164,8 @@ impl HttpProbe {
             return Some(status_fault(status));
         }
         if self.body_regex.is_some() || self.page.digest.is_some() {
-            let mut bytes = Vec::new();
+            let declared_len = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+            let mut bytes = Vec::with_capacity(declared_len.min(MAX_BODY_LEN));
             // A truncated body is compared as it is.
             let read = read_body_into(&mut bytes, body, MAX_BODY_LEN.into()).await;
             return self.check_contents(&bytes, read.unwrap_or(true));
