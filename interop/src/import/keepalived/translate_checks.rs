@@ -114,20 +114,21 @@ fn omit_invalid_settings(
     outcomes: &mut Outcomes,
 ) -> Option<model::Check> {
     while let Some((key, fault)) = first_fault(&check) {
-        let kind = check.kind;
+        let mut result = "runs without it";
         match (key.as_str(), &mut check.page) {
             ("helo", _) => check.helo = None,
             ("body", Some(page)) => page.body = None,
             ("digest", Some(page)) => page.digest = None,
             ("headers[0].value", Some(page)) => page.headers.clear(),
             // The default path or query could fail on every server.
-            ("path" | "name" | "payload" | "reply", _) => check = port_check(check),
+            ("path" | "name" | "payload" | "reply", _) => {
+                (check, result) = (port_check(check), "only tests the port")
+            }
             _ => {
                 outcomes.mark_invalid(statement_id, format!("skipped: `{key}`: {fault}"));
                 return None;
             }
         }
-        let result = if check.kind == kind { "runs without it" } else { "only tests the port" };
         outcomes
             .mark_behaviour_change(statement_id, format!("`{key}`: {fault}; the check {result}"));
     }

@@ -51,10 +51,10 @@ fn parse_url(
     if !statuses.is_empty() {
         page.status = statuses;
     }
-    let mut url_host = None;
-    if let Some(node) = url.child("path") {
-        (url_host, page.path) = parse_path(node, outcomes);
-    }
+    // If `path` could not be imported, the empty one reduces the check to a test of the port.
+    let url_host;
+    (url_host, page.path) =
+        url.child("path").map(|node| parse_path(node, outcomes)).unwrap_or_default();
     let own_host = child_value(url, "virtualhost").or_else(|| child_value(block, "virtualhost"));
     let header = url_host.or(own_host).or(inherited.real_server).or(inherited.virtual_server);
     page.headers.extend(header.map(|value| Header {

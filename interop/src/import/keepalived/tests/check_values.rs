@@ -86,6 +86,8 @@ fn value_that_the_document_cannot_have_weakens_the_check_and_fails_the_import() 
         assert_eq!(only_check(&imported).kind, kind);
         assert_difference(&imported, Some(difference));
     }
+    let imported = import_page("HTTP_GET", "", "path /${_ENV PAGE}");
+    assert_eq!((only_check(&imported).kind, imported.report.has_loss()), (CheckKind::Tcp, true));
 }
 
 #[test]

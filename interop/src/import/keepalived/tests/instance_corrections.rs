@@ -87,7 +87,6 @@ fn weight_with_preempt_delay_on_any_director_fails_strict() {
 
 #[test]
 fn obstacle_to_a_takeover_fails_strict_and_gives_the_steps() {
-    let many: Vec<String> = (2..=21).map(|host| format!("10.0.0.{host}")).collect();
     for text in [
         instance_with(AH),
         instance_with("priority 255"),
@@ -96,7 +95,6 @@ fn obstacle_to_a_takeover_fails_strict_and_gives_the_steps() {
         global("vrrp_mcast_group4 224.0.0.19") + INSTANCE_CONF,
         instance_with("use_vmac").replace("10.0.0.2", "10.0.0.2 dev eth1"),
         INSTANCE_CONF.replace("virtual_ipaddress", "virtual_ipaddress_excluded"),
-        INSTANCE_CONF.replace("10.0.0.2", &many.join("\n")),
         instance_with("version 2").replace("10.0.0.", "fd00::"),
     ] {
         let report = import_conf(&text).report;

@@ -242,7 +242,7 @@ fn skipped_script_is_reported_where_it_is_used_and_its_cause_stays_visible() {
 
 #[test]
 fn skipped_url_or_address_leaves_no_empty_block_in_effect() {
-    let imported = import_service("", "HTTP_GET {\n url {\n path /up\n digest x\n }\n}");
+    let imported = import_service("", "HTTP_GET {\n url {\n digest x\n }\n}");
     assert_eq!(imported.document.pools[0].checks, [], "{}", imported.report.text());
     let imported = import_conf(&INSTANCE_CONF.replace("10.0.0.", "127.0.0."));
     assert_eq!(imported.document.vips, [], "{}", imported.report.text());
