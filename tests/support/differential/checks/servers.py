@@ -22,7 +22,7 @@ OK = b"HTTP/1.1 200 OK\r\n"
 
 # In seconds. The checks have a timeout of 2 s, which one STEP meets and two do not.
 STEP = 1.3
-STALL = 4.0
+STALL = 10.0
 
 Handler = Callable[[socket.socket], None]
 # Bytes are sent, a number is a pause, and a function is called.
@@ -278,6 +278,8 @@ def main() -> None:
     new_key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "server.pem"]
     request = ["openssl", "req", "-x509", *new_key, "-subj", f"/CN={NAME}", "-out", "server.pem"]
     subprocess.run(request, cwd=DIRECTORY, check=True, capture_output=True)
+    # Otherwise only some of the datagrams to a closed port get an error.
+    Path("/proc/sys/net/ipv4/icmp_ratelimit").write_text("0")
     servers: list[dict[str, str | int]] = []
 
     def add_server(protocol: str, name: str) -> tuple[str, int]:
