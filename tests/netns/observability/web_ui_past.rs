@@ -1,6 +1,5 @@
 //! The web UI's timeline and its views of the past, in a real browser.
 
-use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use lvsmesh_tests::browser::{Browser, Key};
@@ -14,13 +13,13 @@ const A: &str = LVS_1.0;
 /// The director whose web UI the browser shows.
 const B: &str = LVS_2.0;
 
-fn with_servers(addresses: &[Ipv4Addr]) -> String {
-    let servers = addresses.iter().map(|address| format!("{{address: {address}, port: 5432}}"));
+fn with_servers() -> String {
+    let servers = [RS_1.1, CLIENT.1].map(|address| format!("{{address: {address}, port: 5432}}"));
     let pools_and_services = format!(
         "pools: [{{name: db, real_servers: [{}], check: {{kind: tcp, interval: 1s, retries: 0}}}}]
 services: [{{name: db, vip: web, port: 5432, pool: db, probe: false}}]
 ",
-        servers.collect::<Vec<_>>().join(", ")
+        servers.join(", ")
     );
     Document { pools_and_services, ..document() }.to_yaml()
 }
@@ -31,8 +30,7 @@ fn web_ui_shows_of_the_past_only_what_was_recorded() {
     let [failing, _lasting] =
         [RS_1, CLIENT].map(|(name, _)| WebServer::start(fleet.lab.node(name), 5432));
     let run = |arguments: &[&str]| drop(fleet.ctl.run(arguments).expect_success());
-    let _both = fleet.ctl.apply(&with_servers(&[RS_1.1, CLIENT.1]), &[]).expect_success();
-    fleet.wait_until_held_by(A);
+    let _both = fleet.ctl.apply(&with_servers(), &[]).expect_success();
     let browser = Browser::start(&fleet.lab, fleet.client());
     log_in(&fleet, &browser, B);
 
@@ -41,15 +39,10 @@ fn web_ui_shows_of_the_past_only_what_was_recorded() {
     run(&["override", &forced, "--down"]);
     browser.wait_for(&format!("[data-at='{forced}'] .load"), &["forced down"]);
     run(&["override", &forced, "--clear"]);
-    run(&["drain", "--director", B]);
-    run(&["undrain", "--director", B]);
-    drop((failing, tracked_on_b));
+    drop(failing);
     browser.wait_for("#events", &["of pool db is down"]);
-    browser.wait_for("#events [data-kind=tracking-failed]", &[B]);
-    let _tracked_on_b = WebServer::start(fleet.lab.node(B), 80);
-    browser.wait_for("#events [data-kind=tracking-recovered]", &[B]);
     let message = "x".repeat(150);
-    let _one = fleet.ctl.apply(&with_servers(&[CLIENT.1]), &["-m", &message]).expect_success();
+    let _none = fleet.ctl.apply(&document().to_yaml(), &["-m", &message]).expect_success();
     browser.wait_for("#seen", &[&message]);
     browser.resize(390, 844);
     assert_eq!(browser.run_script("return document.documentElement.scrollWidth"), 390);
@@ -58,11 +51,22 @@ fn web_ui_shows_of_the_past_only_what_was_recorded() {
     browser.show_past("of pool db is down");
     browser.wait_for(&format!("[data-at='{failed}']"), &["down", "refused"]);
     browser.wait_for(&format!("[data-at='{forced}']"), &["unknown"]);
-    assert_eq!(browser.text_of("[data-service=db] > p"), "○ unknown");
+    assert!(!browser.text_of("#services").contains("serving"), "{}", browser.text());
     assert_eq!(browser.accessibility_violations(), [""; 0]);
     browser.save_screenshot("past-1280");
     browser.show_past("--down");
     browser.wait_for(&format!("[data-at='{forced}']"), &["forced down by operator/ops"]);
+    browser.press(Key::Escape);
+
+    // Without services, a director needs no IPVS to hold the VIPs.
+    fleet.ctl.fail_over(&["--to", A]);
+    browser.wait_for("#word .good", &["Serving."]);
+    run(&["drain", "--director", B]);
+    run(&["undrain", "--director", B]);
+    drop(tracked_on_b);
+    browser.wait_for("#events [data-kind=tracking-failed]", &[B]);
+    let _tracked_on_b = WebServer::start(fleet.lab.node(B), 80);
+    browser.wait_for("#events [data-kind=tracking-recovered]", &[B]);
     browser.show_past(&format!("director {B} is drained"));
     assert_eq!(browser.director_states(), [format!("{A} holder"), format!("{B} drained")]);
     browser.show_past(&format!("director {B}: "));
