@@ -4,11 +4,9 @@ use std::time::Duration;
 
 use lvsmesh_tests::ci_job::run_review_job;
 use lvsmesh_tests::ctl::{CtlOutput, Lvsctl};
-use lvsmesh_tests::disk::SmallDisk;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, LVS_3, VIP};
 use lvsmesh_tests::fleet::Options;
-use lvsmesh_tests::{Fleet, Lab, eventually};
-use nix::sys::signal::Signal;
+use lvsmesh_tests::{Fleet, Lab, disk, eventually};
 
 const DIRECTOR: &[&str] = &["director"];
 
@@ -87,26 +85,14 @@ fn plan_uses_the_leaders_revision_or_says_that_it_may_be_out_of_date() {
 
 #[test]
 fn review_job_sees_an_outage_through_a_director_whose_disk_is_full() {
-    let mut fleet = Fleet::start();
+    let fleet = Fleet::start();
     let old = Document::vip_only();
     fleet.apply(&old);
-    fleet.agent_mut(LVS_2.0).stop_with(Signal::SIGTERM);
-    let disk = SmallDisk::mount_over(&fleet.agent(LVS_2.0).data_directory(), 4 << 10);
-    fleet.agent_mut(LVS_2.0).start();
     fleet.wait_until_held_by(LVS_1.0);
-    disk.fill();
-    let current = fleet.ctl_via(LVS_1.0);
-    let mut weight = 0;
-    eventually("its log is full", Duration::from_secs(60), || {
-        weight += 1;
-        let server = |port| format!("{{ address: 10.9.0.1, port: {port}, weight: {weight} }}");
-        let servers = Vec::from_iter((1..=2000).map(server)).join(", ");
-        let pools_and_services = format!("pools: [{{ name: bulk, real_servers: [{servers}] }}]\n");
-        fleet.apply(&Document { pools_and_services, ..old.clone() });
-        current.status()?.all_warnings().contains("No space left on device").then_some(())
-    });
+    let _full = disk::fail_writes(fleet.agent(LVS_2.0), "ENOSPC");
     let missed = Document { addresses: format!("{VIP}, 192.168.3.110"), ..old.clone() };
-    let _applied = current.apply(&missed.to_yaml(), &[]).expect_success();
+    let _applied = fleet.ctl_via(LVS_1.0).apply(&missed.to_yaml(), &[]).expect_success();
+    let _log = fleet.agent(LVS_2.0).wait_for_log("No space left on device");
 
     let lagging = fleet.ctl_via(LVS_2.0);
     let harmful = run_review_job(&lagging, &old.to_yaml());

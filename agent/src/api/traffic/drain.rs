@@ -81,6 +81,11 @@ async fn execute_drain(
     if request.close {
         return close::close_drains(fleet, context, request, places, response).await;
     }
+    // `lvsctl undrain` learns from this response that the name means a director, whose undrain is then recorded.
+    let means_director = response.director.is_some_and(|it| it.drained && !it.in_pool);
+    if request.undo && !for_reboot && means_director && response.changed == Some(false) {
+        return Ok(response);
+    }
     if for_reboot && is_reboot_noop(&state, &places, &selected, request.undo) {
         if let Some(node) = &context.only {
             places = restrict_to_own_addresses(&state, node, places, DrainsByOthers::Skip, author)
@@ -145,15 +150,8 @@ async fn execute_drain(
         response.warnings.extend(drain_warnings(&state, &request.service, &selected));
         response.warnings.extend(foreign_master_warnings(fleet, &request.service, &selected).await);
     }
-    // `lvsctl undrain` learns from this response that the name means a director, whose undrain is then recorded.
-    let means_director = response.director.is_some_and(|it| !it.in_pool);
-    let description = audit_description(request);
     response.warnings.extend(
-        if request.undo && means_director && response.changed == Some(false) {
-            fleet.submit_noop_undo(context, description, command).await?
-        } else {
-            fleet.submit_drain_or_override(context, description, command).await?
-        },
+        fleet.submit_drain_or_override(context, audit_description(request), command).await?,
     );
     tracing::info!(
         what = request.what,
