@@ -10,9 +10,10 @@ use lvsmesh_tests::probe::probe_once;
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Waits until a client is served or not, and returns the time.
+/// Waits until a new client is served or not, and returns the time.
 fn wait_for_client(cluster: &Cluster, is_served: bool) -> Instant {
     eventually(&format!("a client is served: {is_served}"), TIMEOUT, || {
+        cluster.lab.run_on(CLIENT.0, "ip neighbour flush all");
         (probe_once(cluster.lab.node(CLIENT.0), VIP).is_some() == is_served).then(Instant::now)
     })
 }
