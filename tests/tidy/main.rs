@@ -1,6 +1,8 @@
 //! Repository rules that the compiler does not check.
 
 mod advice;
+#[path = "../bench/interfaces/commands.rs"]
+mod benchmarked_commands;
 mod cache;
 mod comments;
 mod fault_injection;
@@ -124,6 +126,11 @@ fn no_source_file_exceeds_700_lines() {
         .map(|(path, text)| format!("{}: {} lines", relative_path(path), text.lines().count()))
         .collect();
     assert_eq!(long, Vec::<String>::new(), "split these where they have two reasons to change");
+}
+
+#[test]
+fn the_benchmark_of_interfaces_runs_or_excludes_every_command() {
+    assert_eq!(benchmarked_commands::forgotten(), Vec::<&str>::new());
 }
 
 #[test]
