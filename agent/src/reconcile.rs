@@ -246,11 +246,9 @@ pub async fn run<K: Kernel>(
         }
         latest.update_unclaimable_sets(state.state.document());
         let answering = lease.outlook.borrow().answering.clone();
-        let not_attached = answering.into_iter().filter(|vip| !latest.vips_attached.contains(vip));
-        let mut all_vips: Vec<_> =
-            not_attached.chain(latest.vips_attached.iter().copied()).collect();
-        all_vips.sort_unstable();
-        latest.vips_attached = all_vips;
+        latest.vips_attached.extend(answering);
+        latest.vips_attached.sort_unstable();
+        latest.vips_attached.dedup();
         report.send_if_modified(|report| {
             let changed = *report != latest;
             *report = latest;

@@ -34,7 +34,7 @@ use lvsmesh_core::command::{Drain, Override, Place, Verdict};
 use lvsmesh_core::failover::Loss;
 use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::kernel_target;
-use lvsmesh_core::model::{Member, NodeId, PoolIndex};
+use lvsmesh_core::model::{AllowedDirectors, Member, NodeId, PoolIndex};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::internal::v1::SelfResponse;
@@ -48,6 +48,7 @@ use crate::fleet::reports::member_interfaces::MemberInterfaces;
 use crate::fleet::reports::node_status::{
     NodeError, NodeResponses, base_node_status, holds_any_set, successful_responses,
 };
+use crate::fleet::sets::set_holders::GroupReports;
 use crate::node::identity::Identity;
 use crate::raft::RaftStatus;
 use causes::Evidence;
@@ -84,7 +85,7 @@ fn fleet_status_at(
     );
     let mut critical_nodes = critical_real_server_nodes(state, &services);
     services.extend(kernel_target::explain_trials(state));
-    let pools = PoolIndex::new(state.document());
+    let (pools, reports) = (PoolIndex::new(state.document()), GroupReports::new(responses));
     let to_service_status = |view| v1::ServiceStatus {
         pending_checks: count_unchecked_real_servers(view, &pools, state, raft, responses),
         ..service_status(view, &facts)
@@ -111,7 +112,7 @@ fn fleet_status_at(
         leader: leader.map_or(String::new(), node_name),
         quorum: leader_with_quorum.is_some(),
         revision: state.revision(),
-        vips: vip_groups::statuses(state, responses, &facts),
+        vips: vip_groups::statuses(state, &reports, &facts),
         services: services.iter().map(to_service_status).collect(),
         nodes: state.members().map(to_node_status).collect(),
         warnings: Vec::new(),
@@ -136,11 +137,22 @@ fn fleet_status_at(
     if leader_with_quorum.is_none() {
         sole_voter::flag_node_with_restored_disk(&mut status.nodes, responses);
     }
-    found_services::set_takeover_risks(&mut status, &services, responses);
+    found_services::set_takeover_risks(&mut status, &services, &reports);
     director_states::set_states(&mut status, state, responses);
-    let has_broken_link = !impact.broken_links().is_empty();
-    let evidence =
-        Evidence { state, raft, responses, facts: &facts, status: &status, has_broken_link };
+    let allowed_directors = AllowedDirectors::new(state.document());
+    let competing_holders = causes::competing_holders(&status, &reports);
+    let evidence = Evidence {
+        state,
+        raft,
+        responses,
+        reports: &reports,
+        allowed_directors: &allowed_directors,
+        competing_holders: &competing_holders,
+        has_named_sets: state.document().has_named_sets(),
+        facts: &facts,
+        status: &status,
+        has_broken_link: !impact.broken_links().is_empty(),
+    };
     let problems = collect::collect_problems(evidence, &services, &impact);
     let merged = problems::merge_real_servers(&problems);
     let causes = evidence.causes(&merged);

@@ -23,12 +23,13 @@ pub mod text;
 mod tls;
 mod trial;
 mod vip;
+mod vip_index;
 
 use std::time::Duration;
 
 pub use discovery::*;
 pub use document_delta::*;
-pub use failover_set::SetName;
+pub use failover_set::{AllowedDirectors, SetName};
 pub use forwarding::*;
 pub use health_check::*;
 pub use ipvs::{Connections, IpForward, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts};
@@ -44,6 +45,7 @@ pub use service_ports::ServicePorts;
 pub use service_registration::*;
 pub use tls::TlsFiles;
 pub use vip::*;
+pub use vip_index::VipIndex;
 
 /// The fleet's complete desired state at one revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use std::str::FromStr;
 
 use crate::health::service_health::{Facts, Level, Reason, Verdict};
 use crate::kernel_target::{ServiceView, explain};
-use crate::model::{Listen, Marking, Protocol, Publication, Registry, Service};
+use crate::model::{Listen, Marking, Protocol, Publication, Registry, Service, VipIndex};
 use crate::script_output::without_script_output;
 use crate::state::State;
 
@@ -86,12 +86,13 @@ pub fn desired_entries(
     let views = explain(state);
     let views: BTreeMap<&str, &ServiceView> =
         views.iter().map(|view| (view.name.as_str(), view)).collect();
+    let groups = VipIndex::new(document);
     let mut desired = BTreeMap::new();
     for service in &document.services {
         if !chosen.is_empty() && !chosen.contains(service.name.as_str()) {
             continue;
         }
-        let vip = document.vip(&service.vip);
+        let vip = groups.get(&service.vip);
         let Some((vip, view)) = vip.zip(views.get(service.name.as_str())) else { continue };
         let health = match (&publication.registry, health_from_verdict(&facts.verdict(view))) {
             (Registry::Etcd(_), Health::Critical) => continue,

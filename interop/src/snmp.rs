@@ -12,7 +12,7 @@ mod tests;
 
 use std::net::IpAddr;
 
-use lvsmesh_core::model::{Document, Vip};
+use lvsmesh_core::model::{AllowedDirectors, Document, Vip};
 use lvsmesh_proto::v1;
 
 pub use indexes::Indexes;
@@ -80,16 +80,14 @@ pub struct Sample<'a> {
 impl Sample<'_> {
     /// Returns the VIP groups that the node may hold or announce, in document order.
     fn groups(&self) -> impl Iterator<Item = &Vip> {
-        self.document.vips.iter().filter(|vip| {
+        let allowed = AllowedDirectors::new(self.document);
+        self.document.vips.iter().filter(move |vip| {
             let name = &self.node.name;
-            let allows = |directors: &[String]| directors.is_empty() || directors.contains(name);
-            let mut set =
-                self.document.vips.iter().filter(|it| it.failover_set == vip.failover_set);
             self.node.is_director()
                 && if vip.is_routed() {
-                    allows(&vip.routed.directors)
+                    vip.routed.directors.is_empty() || vip.routed.directors.contains(name)
                 } else {
-                    set.all(|it| allows(&it.directors))
+                    allowed.allows(&vip.failover_set, name)
                 }
         })
     }

@@ -1,6 +1,6 @@
 //! Reads what the firewall check of a director needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use lvsmesh_core::doctor::{
 use lvsmesh_core::health::data_path::{Diagnosis, listeners};
 use lvsmesh_core::kernel_diff::CONNTRACK_SYSCTL;
 use lvsmesh_core::kernel_diff::Sysctl;
-use lvsmesh_core::model::{Forwarding, Member, Vip};
+use lvsmesh_core::model::{AllowedDirectors, Forwarding, Member, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::interface::next_hop;
 use lvsmesh_kernel::list_firewall_rules;
@@ -59,7 +59,8 @@ impl Doctor {
         let find = move || {
             let own = state.member(id).filter(|it| it.is_director())?;
             let document = state.declared_document();
-            let groups = document.vips.iter().filter(|it| document.may_hold(&it.failover_set, own));
+            let allowed = AllowedDirectors::new(document);
+            let groups = document.vips.iter().filter(|it| allowed.may_hold(&it.failover_set, own));
             let interfaces = own_interfaces(&config, document);
             Some(MasqueradeTrap::find(document, groups, &interfaces, &config.interfaces))
         };
@@ -75,12 +76,13 @@ impl Doctor {
     /// Returns `None` unless this node is a director with services.
     async fn firewall_report(&self) -> Option<FirewallReport> {
         let (state, config) = (self.fleet.applied_state(), Arc::clone(&self.config));
-        let own = state.member(self.fleet.identity.id).filter(|it| it.is_director())?.clone();
-        state.document().services.iter().find(|it| may_serve(&state, &own, &it.vip))?;
+        let own = state.member(self.fleet.identity.id).filter(|it| it.is_director())?;
+        let groups = served_groups(&state, own);
+        state.document().services.iter().find(|it| groups.contains(&it.vip))?;
         let listings = list_firewall_rules().await;
         let check = move || {
             let mut listeners = listeners(&state);
-            listeners.retain(|it| may_serve(&state, &own, &it.service.vip));
+            listeners.retain(|it| groups.contains(&it.service.vip));
             let routes = KernelRoutes { config: &config, groups: &state.document().vips };
             check_firewall(&listings, is_ipvs_conntrack_on(), state.document(), &listeners, &routes)
         };
@@ -103,11 +105,14 @@ fn uses_nat(state: &State) -> bool {
         || servers.any(|it| it.forwarding == Some(Forwarding::Nat))
 }
 
-fn may_serve(state: &State, director: &Member, group: &str) -> bool {
-    state.document().vip(group).is_some_and(|group| match group.is_routed() {
+/// Returns the names of the VIP groups that `director` may hold or announce.
+fn served_groups(state: &State, director: &Member) -> BTreeSet<String> {
+    let allowed = AllowedDirectors::new(state.document());
+    let may_serve = |group: &&Vip| match group.is_routed() {
         true => group.routed.includes(director),
-        false => state.document().may_hold(&group.failover_set, director),
-    })
+        false => allowed.may_hold(&group.failover_set, director),
+    };
+    state.document().vips.iter().filter(may_serve).map(|group| group.name.clone()).collect()
 }
 
 struct KernelRoutes<'a> {

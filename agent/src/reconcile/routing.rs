@@ -10,7 +10,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::kernel_target::Interfaces;
-use lvsmesh_core::model::{NodeId, Vip, VipRoute, VipRule};
+use lvsmesh_core::model::{AllowedDirectors, NodeId, Vip, VipRoute, VipRule};
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::macvlan::{self, Device};
@@ -139,9 +139,10 @@ impl Routing {
     fn desired_groups(&self, claimed: &BTreeSet<String>) -> Vec<(Vip, bool)> {
         let state = self.applied.borrow().state.clone();
         let (document, member) = (state.document(), state.member(self.own));
+        let allowed = AllowedDirectors::new(document);
         let is_relevant = |vip: &Vip| {
             claimed.contains(&vip.name)
-                || member.is_some_and(|member| document.may_hold(&vip.failover_set, member))
+                || member.is_some_and(|member| allowed.may_hold(&vip.failover_set, member))
         };
         let needs_setup = |vip: &Vip| {
             vip.vrrp.virtual_mac

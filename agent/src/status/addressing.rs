@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::doctor::{UnmanagedServers, lost_address_findings, missing_addresses};
-use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::model::{AllowedDirectors, Member, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::internal::v1::SelfResponse;
@@ -37,8 +37,9 @@ pub(super) fn add_document_problems(
     members: &MemberInterfaces<'_>,
 ) {
     let document = state.document();
+    let allowed = AllowedDirectors::new(document);
     for Misplacement { line, command } in
-        document.held().flat_map(|it| members.misplacements(document, it))
+        document.held().flat_map(|it| members.misplacements(&allowed, it))
     {
         problems.push(Problem::trouble(command, line));
     }

@@ -9,7 +9,7 @@ use lvsmesh_core::failover::director_ranking::Fitness;
 use lvsmesh_core::failover::{Outage, policy};
 use lvsmesh_core::fleet::membership::MAX_VOTING_DIRECTORS;
 use lvsmesh_core::health::service_health::Facts;
-use lvsmesh_core::model::{NodeId, SetName};
+use lvsmesh_core::model::{AllowedDirectors, NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::{DirectorState, Severity, TrackResult};
@@ -19,8 +19,9 @@ use lvsmesh_proto::v1;
 use super::expired_certificates::has_expired_certificate;
 use super::problems::{Problem, Topic};
 use super::sole_voter::waiting_directors_warning;
-use super::summary::{join_names, vips_of};
+use super::summary::join_names;
 use crate::fleet::reports::node_status::{NodeError, NodeResponses, holds_set, set_ineligibility};
+use crate::fleet::sets::set_holders::GroupReports;
 use crate::raft::RaftStatus;
 use crate::transport::peer_error::PeerErrorKind;
 
@@ -30,6 +31,11 @@ pub(super) struct Evidence<'a> {
     pub(super) state: &'a State,
     pub(super) raft: &'a RaftStatus,
     pub(super) responses: &'a NodeResponses,
+    pub(super) reports: &'a GroupReports<'a>,
+    pub(super) allowed_directors: &'a AllowedDirectors<'a>,
+    /// The result of [`competing_holders`].
+    pub(super) competing_holders: &'a [String],
+    pub(super) has_named_sets: bool,
     pub(super) facts: &'a Facts,
     pub(super) status: &'a v1::StatusResponse,
     /// Whether traffic does not pass between two reachable voters.
@@ -176,13 +182,12 @@ impl Evidence<'_> {
             Topic::NoLease { holder } => {
                 let effect = format!(
                     "{holder} holds {} without a majority, as no_quorum: {} allows",
-                    vips_of(self.state.document(), &SetName::DEFAULT),
+                    self.vips_of(&SetName::DEFAULT),
                     self.state.document().fleet.no_quorum.name()
                 );
                 Some((self.lost_majority()?, Some(effect)))
             }
-            Topic::AlsoOn { group, node } => {
-                let set = &self.state.document().vip(group)?.failover_set;
+            Topic::AlsoOn { group, set, node } => {
                 self.response(node).filter(|response| holds_set(response, set))?;
                 let effect = format!("two machines may answer for VIP group {group}");
                 Some((self.several_holders()?, Some(effect)))
@@ -207,7 +212,7 @@ impl Evidence<'_> {
 
     fn attribute_missing_holder(&self, problem: &Problem, set: &SetName) -> Option<Attribution> {
         let lacks_quorum = !self.status.quorum && set.is_default();
-        let vips = vips_of(self.state.document(), set);
+        let vips = self.vips_of(set);
         let lost = if lacks_quorum { self.lost_peers() } else { self.lost_directors(set) };
         let Some(root) = lost else {
             let link = self.broken_links().filter(|_| set.is_default());
@@ -234,7 +239,7 @@ impl Evidence<'_> {
         outage: &Outage,
     ) -> Option<Attribution> {
         let mut effect = format!("a failure of {nodes} would cause an outage");
-        if self.state.document().has_named_sets() {
+        if self.has_named_sets {
             effect += &format!(" of failover set {set}");
         }
         let mut standbys =
@@ -250,8 +255,7 @@ impl Evidence<'_> {
                 .find(|(node, _)| node.warnings.contains(reason))
                 .map(|(node, _)| self.fault(&node.name, reason)),
             Outage::Unserved(group) => standbys.find_map(|(node, response)| {
-                let fitness = Fitness::from(response);
-                fitness.unclaimable.get(group).map(|reason| self.fault(&node.name, reason))
+                Some(self.fault(&node.name, response.fitness.as_ref()?.unclaimable.get(group)?))
             }),
             Outage::Electing
             | Outage::Untested(_)
@@ -270,7 +274,9 @@ impl Evidence<'_> {
     }
 
     fn may_hold(&self, node: &v1::NodeStatus, set: &SetName) -> bool {
-        self.state.member(NodeId(node.id)).is_some_and(|it| self.state.document().may_hold(set, it))
+        self.state
+            .member(NodeId(node.id))
+            .is_some_and(|it| self.allowed_directors.may_hold(set, it))
     }
 
     /// Returns the reachable directors that may hold `set`.
@@ -315,23 +321,17 @@ impl Evidence<'_> {
         self.has_broken_link.then_some(Root::BrokenLinks)
     }
 
-    /// Returns the directors that hold a VIP group together with another director.
-    fn competing_holders(&self) -> Vec<String> {
-        let mut names = Vec::new();
-        for vip in &self.status.vips {
-            let set = SetName::new(&vip.failover_set);
-            let holds = |name: &&String| self.response(name).is_some_and(|it| holds_set(it, &set));
-            if vip.also_on.iter().any(|name| holds(&name)) {
-                names.extend(vip.also_on.iter().chain([&vip.holder]).filter(holds).cloned());
-            }
+    /// Returns the subject of a sentence about the VIPs of `set`, which is named only if there are several sets.
+    pub(super) fn vips_of(&self, set: &SetName) -> String {
+        if self.has_named_sets {
+            format!("the VIPs of failover set {set}")
+        } else {
+            "the VIPs".to_owned()
         }
-        names.sort();
-        names.dedup();
-        names
     }
 
     fn several_holders(&self) -> Option<Root> {
-        (!self.competing_holders().is_empty()).then_some(Root::SeveralHolders)
+        (!self.competing_holders.is_empty()).then_some(Root::SeveralHolders)
     }
 
     fn ineligible_director(&self, set: &SetName) -> Option<Root> {
@@ -393,11 +393,10 @@ impl Evidence<'_> {
             },
             Root::Fault { .. } | Root::Line(_) => return describe_problem(symptoms[0].0),
         };
-        for consequence in symptoms.iter().filter_map(|(_, consequence)| consequence.as_ref()) {
-            if !cause.consequences.contains(consequence) {
-                cause.consequences.push(consequence.clone());
-            }
-        }
+        let mut listed: BTreeSet<&String> = cause.consequences.iter().collect();
+        let consequences = symptoms.iter().filter_map(|(_, consequence)| consequence.as_ref());
+        let added: Vec<String> = consequences.filter(|it| listed.insert(*it)).cloned().collect();
+        cause.consequences.extend(added);
         cause
     }
 
@@ -517,7 +516,7 @@ impl Evidence<'_> {
     }
 
     fn describe_several_holders(&self) -> v1::Cause {
-        let nodes = self.competing_holders();
+        let nodes = self.competing_holders.to_vec();
         v1::Cause {
             what: format!("the fleet is split: {} hold the same VIPs", join_names(&nodes)),
             next_step: "repair the network between them; all but one then release the VIPs"
@@ -596,6 +595,26 @@ impl Evidence<'_> {
             ..v1::Cause::default()
         }
     }
+}
+
+/// Returns the directors that hold a VIP group together with another director.
+pub(super) fn competing_holders(
+    status: &v1::StatusResponse,
+    reports: &GroupReports<'_>,
+) -> Vec<String> {
+    let mut names = BTreeSet::new();
+    for vip in &status.vips {
+        let set = SetName::new(&vip.failover_set);
+        let holds = |name: &&String| {
+            let node = status.nodes.iter().find(|node| node.name == **name);
+            let report = node.and_then(|node| reports.of_node(NodeId(node.id)));
+            report.is_some_and(|it| holds_set(it.response, &set))
+        };
+        if vip.also_on.iter().any(|name| holds(&name)) {
+            names.extend(vip.also_on.iter().chain([&vip.holder]).filter(holds));
+        }
+    }
+    names.into_iter().cloned().collect()
 }
 
 fn renewal_step(nodes: &str) -> String {

@@ -16,28 +16,27 @@ use lvsmesh_proto::v1;
 
 use super::causes::Evidence;
 use super::problems::{Problem, Topic};
-use super::summary::{join_names, vips_of};
+use super::summary::join_names;
 use crate::fleet::reports::failure_impact::{FailureImpact, single_point_warning};
 use crate::fleet::reports::node_status::{NodeResponses, set_ineligibility, successful_responses};
-use crate::fleet::sets::set_holders::group_holder;
 
 /// Adds the problems of VIP groups that the holder cannot serve, or whose adverts do not reach a standby.
 pub(super) fn add_vip_group_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) {
-    let Evidence { state, responses, facts, status, .. } = evidence;
+    let Evidence { state, reports, facts, status, .. } = evidence;
     let groups = state.document().vips.iter().zip(&status.vips).filter(|(vip, _)| !vip.is_routed());
     for (vip, v1::VipStatus { name, holder, silent, .. }) in groups {
-        let Some((id, response)) = group_holder(vip, responses) else { continue };
-        if let Some(reason) = response.fitness.as_ref().and_then(|it| it.unclaimable.get(name)) {
+        let Some(report) = reports.holder(vip) else { continue };
+        if let Some(reason) = report.unclaimable(name) {
             let effect = format!("VIP group {name} is not served by its holder {holder}");
             problems.push(Problem::of_fault(Severity::Outage, holder, reason, effect));
             continue;
         }
         let reason = facts.of_group(name);
-        problems.extend(reason.and_then(|reason| doubtful_holder(state, vip, holder, &reason)));
-        let missing_adverts = successful_responses(responses).filter(|(other, status)| {
-            *other != id && !silent && status.unadvertised.contains(name)
-        });
-        for member in missing_adverts.filter_map(|(other, _)| state.member(other)) {
+        problems.extend(reason.and_then(|reason| doubtful_holder(evidence, vip, holder, &reason)));
+        let missing_adverts = reports
+            .iter()
+            .filter(|it| it.id != report.id && !silent && it.unadvertised.contains(name));
+        for member in missing_adverts.filter_map(|it| state.member(it.id)) {
             let line = format!(
                 "VIP group {name}: {} receives no VRRP adverts from {holder}; one of them may be cut off from {}",
                 member.name,
@@ -50,11 +49,16 @@ pub(super) fn add_vip_group_problems(problems: &mut Vec<Problem>, evidence: Evid
 }
 
 /// Returns the problem that `holder` may not serve the group, unless another problem covers `reason`.
-fn doubtful_holder(state: &State, vip: &Vip, holder: &str, reason: &Reason) -> Option<Problem> {
+fn doubtful_holder(
+    evidence: Evidence<'_>,
+    vip: &Vip,
+    holder: &str,
+    reason: &Reason,
+) -> Option<Problem> {
     let effect = format!("VIP group {} may be down", vip.name);
     let problem = Problem::of_node(Severity::Outage, holder, format!("{effect}: {reason}"));
     if let Reason::TrackedItemFails(fault) = reason {
-        let vips = vips_of(state.document(), &vip.failover_set);
+        let vips = evidence.vips_of(&vip.failover_set);
         Some(problem.about(Topic::fault(holder, fault, format!("{vips} on {holder} may be down"))))
     } else if let Reason::AddressUnserved(fault) = reason {
         let problem = Problem { quote: Some(fault.clone()), ..problem };

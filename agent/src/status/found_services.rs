@@ -1,15 +1,16 @@
 //! Reports the IPVS services that are on trial or left to another VRRP daemon, and what taking them over would do.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::kernel_target::found_services::Preview;
 use lvsmesh_core::kernel_target::{RealServerView, ServiceView};
-use lvsmesh_core::state::State;
+use lvsmesh_core::model::{NodeId, VipIndex};
 use lvsmesh_proto::v1;
 
 use super::causes::Evidence;
 use super::problems::{Problem, Topic};
-use crate::fleet::reports::node_status::{NodeResponses, format_service_key, successful_responses};
+use crate::fleet::reports::node_status::format_service_key;
+use crate::fleet::sets::set_holders::GroupReports;
 
 /// Maximum number of services that a line names, and of changes that are listed for a VIP group.
 const MAX_LISTED: usize = 16;
@@ -25,42 +26,38 @@ pub(super) fn to_proto(preview: Preview) -> v1::FoundService {
 }
 
 /// Returns the director on which another program has the group's addresses.
-fn master_node<'a>(group: &str, responses: &'a NodeResponses) -> Option<&'a v1::NodeStatus> {
-    let mut responses = successful_responses(responses).map(|(_, response)| response);
-    responses.find(|it| it.local_conflicts.iter().any(|name| name == group))?.status.as_ref()
+fn master_node<'a>(group: &String, reports: &'a GroupReports<'a>) -> Option<Master<'a>> {
+    let report = reports.with_local_conflict(group)?;
+    Some((report.response.status.as_ref()?, report.found_in(group)))
 }
 
-fn found_in<'a>(
-    node: &'a v1::NodeStatus,
-    group: &'a str,
-) -> impl Iterator<Item = &'a v1::FoundService> {
-    node.found.iter().filter(move |it| it.vip == group)
-}
+/// A node, and the IPVS services of one VIP group that it has found.
+type Master<'a> = (&'a v1::NodeStatus, &'a [&'a v1::FoundService]);
 
 fn is_part_of(found: &v1::FoundService, view: &ServiceView) -> bool {
     view.listens.iter().any(|key| format_service_key(key) == found.service)
 }
 
-/// Says why a drain has no effect on the service, if clients use a table that no agent programs.
+/// Says why a drain has no effect on the service, if clients use a table that no agent programs. `declared` has the
+/// groups of the declared document.
 pub(crate) fn drain_warning(
-    state: &State,
+    declared: &VipIndex<'_>,
     view: &ServiceView,
-    responses: &NodeResponses,
+    reports: &GroupReports<'_>,
 ) -> Option<String> {
-    if state.declared_document().vip(&view.vip).is_some_and(|vip| vip.trial) {
+    if declared.get(&view.vip).is_some_and(|vip| vip.trial) {
         return Some(format!(
             "no effect on service {} yet: VIP group {} is on trial",
             view.name, view.vip
         ));
     }
-    let place = match master_node(&view.vip, responses) {
-        Some(node) => {
-            found_in(node, &view.vip).find(|it| is_part_of(it, view))?;
+    let place = match master_node(&view.vip, reports) {
+        Some((node, found)) => {
+            found.iter().find(|it| is_part_of(it, view))?;
             format!("on {}", node.name)
         }
         None => {
-            successful_responses(responses)
-                .find(|(_, it)| it.external_priorities.contains_key(&view.vip))?;
+            reports.external_priority(&view.vip)?;
             "outside the fleet".to_owned()
         }
     };
@@ -73,15 +70,22 @@ pub(crate) fn drain_warning(
 pub(super) fn set_takeover_risks(
     status: &mut v1::StatusResponse,
     views: &[ServiceView],
-    responses: &NodeResponses,
+    reports: &GroupReports<'_>,
 ) {
+    let mut views_by_group = BTreeMap::<&String, Vec<&ServiceView>>::new();
+    for view in views {
+        views_by_group.entry(&view.vip).or_default().push(view);
+    }
+    // The first service of each group.
+    let pending = status.services.iter().rev().filter(|it| it.pending_checks > 0);
+    let pending: BTreeMap<&String, &v1::ServiceStatus> = pending.map(|it| (&it.vip, it)).collect();
     for vip in status.vips.iter_mut().filter(|it| it.holder.is_empty() || it.silent) {
-        let master = master_node(&vip.name, responses);
+        let master = master_node(&vip.name, reports).map(|(_, found)| found);
         if master.is_none() && vip.external_priority == 0 {
             continue;
         }
-        let pending = status.services.iter().find(|it| it.vip == vip.name && it.pending_checks > 0);
-        vip.takeover_risk = match pending {
+        let views = views_by_group.get(&vip.name).map(Vec::as_slice).unwrap_or_default();
+        vip.takeover_risk = match pending.get(&vip.name) {
             Some(service) => Some(v1::Reason {
                 kind: "checks-pending".to_owned(),
                 message: format!(
@@ -90,7 +94,7 @@ pub(super) fn set_takeover_risks(
                 ),
                 fix: Some(format!("see `lvsctl explain {}`, or use --force", service.name)),
             }),
-            None => lost_service(&vip.name, views, master).map(|message| v1::Reason {
+            None => lost_service(views, master).map(|message| v1::Reason {
                 kind: "no-server".to_owned(),
                 message,
                 fix: Some(
@@ -101,15 +105,12 @@ pub(super) fn set_takeover_risks(
     }
 }
 
-/// Describes a service that would lose its last server. The table of a `master` without an agent is assumed to work.
-fn lost_service(
-    group: &str,
-    views: &[ServiceView],
-    master: Option<&v1::NodeStatus>,
-) -> Option<String> {
+/// Describes which of a group's services would lose its last server. `master` has the services found on the master.
+/// The table of a master without an agent is assumed to work.
+fn lost_service(views: &[&ServiceView], master: Option<&[&v1::FoundService]>) -> Option<String> {
     let passes = |server: &RealServerView| server.is_ready() && !server.failing;
-    let views = || views.iter().filter(|view| view.vip == group);
-    let usable = || master.into_iter().flat_map(|it| found_in(it, group)).filter(|it| it.usable);
+    let views = || views.iter().copied();
+    let usable = || master.into_iter().flatten().copied().filter(|it| it.usable);
     let is_lost = |view: &&ServiceView| {
         // Both sides may agree that only the sorry server is left.
         let differs =
@@ -132,7 +133,7 @@ fn lost_service(
 }
 
 pub(super) fn add_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) {
-    let Evidence { status, responses, .. } = evidence;
+    let Evidence { status, reports, .. } = evidence;
     let on_trial: BTreeSet<&String> =
         status.vips.iter().filter(|vip| vip.trial.is_some()).map(|vip| &vip.name).collect();
     for node in &status.nodes {
@@ -156,13 +157,18 @@ pub(super) fn add_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) 
     for vip in &status.vips {
         // A routed group has no master, and a keepalived without VRRP may have the VIP on any interface.
         let any_table = || {
-            let has_table = |node: &&v1::NodeStatus| found_in(node, &vip.name).any(|it| it.exists);
-            status.nodes.iter().find(has_table).filter(|_| vip.trial.is_some())
+            vip.trial.as_ref()?;
+            status.nodes.iter().find_map(|node| {
+                let found = reports.of_node(NodeId(node.id))?.found_in(&vip.name);
+                found.iter().any(|it| it.exists).then_some((node, found))
+            })
         };
-        let Some(node) = master_node(&vip.name, responses).or_else(any_table) else { continue };
+        let Some((node, found)) = master_node(&vip.name, reports).or_else(any_table) else {
+            continue;
+        };
         let trouble =
             |line| Problem::trouble(format!("lvsctl ipvs list --node {}", node.name), line);
-        let missing = found_in(node, &vip.name).filter(|it| !it.exists).take(MAX_LISTED);
+        let missing = found.iter().filter(|it| !it.exists).take(MAX_LISTED);
         let lines = missing.map(|it| match vip.trial {
             Some(_) => format!("{}: a takeover would add the service", it.service),
             None => format!(
@@ -171,7 +177,7 @@ pub(super) fn add_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) 
             ),
         });
         problems.extend(lines.map(trouble));
-        let mut changes = found_in(node, &vip.name).flat_map(|found| {
+        let mut changes = found.iter().flat_map(|found| {
             found.changes.iter().map(|change| format!("{}: a takeover {change}", found.service))
         });
         problems.extend(changes.by_ref().take(MAX_LISTED).map(trouble));

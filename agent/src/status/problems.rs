@@ -68,6 +68,7 @@ pub(super) enum Topic {
     /// A node other than the holder has an address of the VIP group.
     AlsoOn {
         group: String,
+        set: SetName,
         node: String,
     },
     /// A failure of one of `nodes` would take VIPs of `set` down.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use lvsmesh_core::command::{Announcement, Route};
 use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::kernel_target;
-use lvsmesh_core::model::{Member, Vip};
+use lvsmesh_core::model::{Member, Service, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
@@ -15,10 +15,15 @@ use super::problems::Problem;
 use crate::fleet::reports::node_status::{NodeResponses, format_service_key};
 use crate::fleet::reports::route_announcement_status::{director_routes, forwarding_directors};
 
-pub(crate) fn group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1::VipStatus {
+/// `services` are those of the group.
+pub(crate) fn group_status(
+    state: &State,
+    vip: &Vip,
+    services: &[&Service],
+    responses: &NodeResponses,
+) -> v1::VipStatus {
     let routes = director_routes(state, vip, responses);
     let document = state.document();
-    let services = document.services.iter().filter(|it| it.vip == vip.name);
     v1::VipStatus {
         name: vip.name.clone(),
         addresses: vip.addresses.iter().map(ToString::to_string).collect(),
@@ -27,6 +32,7 @@ pub(crate) fn group_status(state: &State, vip: &Vip, responses: &NodeResponses) 
         routed: Some(v1::RoutedStatus {
             directors: routes.into_iter().map(|(_, route)| route).collect(),
             ipvs_services: services
+                .iter()
                 .flat_map(|it| kernel_target::service_keys(it, vip))
                 .map(|key| format_service_key(&key))
                 .collect(),

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use lvsmesh_core::health::service_health::{Facts, Level};
-use lvsmesh_core::model::{Document, SetName};
+use lvsmesh_core::model::Document;
 use lvsmesh_proto::internal::status::{DirectorState, EMPTY_FLEET_STATE, Severity};
 use lvsmesh_proto::v1;
 
@@ -78,15 +78,6 @@ fn service_clause(services: &[&v1::ServiceStatus], level: Level) -> Option<Strin
     };
     let verb = if level == Level::Down { verb } else { "may be" };
     Some(format!("{subject} {verb} down"))
-}
-
-/// Returns the subject of a sentence about the VIPs of `set`, which is named only if there are several sets.
-pub(super) fn vips_of(document: &Document, set: &SetName) -> String {
-    if document.has_named_sets() {
-        format!("the VIPs of failover set {set}")
-    } else {
-        "the VIPs".to_owned()
-    }
 }
 
 /// Returns one clause for each set of groups in the same situation, worst first. `verb` is what a working holder does.

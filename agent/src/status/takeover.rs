@@ -1,51 +1,56 @@
 //! Finds what rules out taking a VIP group from another VRRP router. What only may prevent it is no obstacle, because
 //! `lvsctl vip take` then tries.
 
-use lvsmesh_core::failover::director_ranking::Fitness;
-use lvsmesh_core::model::{Member, Vip};
+use lvsmesh_core::model::{AllowedDirectors, Member, Vip};
 use lvsmesh_core::state::State;
-use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
-use crate::fleet::reports::node_status::{NodeResponses, set_ineligibility, successful_responses};
-use crate::fleet::sets::set_holders::{external_priority, group_holder, has_group};
+use crate::fleet::reports::node_status::set_ineligibility;
+use crate::fleet::sets::set_holders::{GroupReport, GroupReports};
 
 const NO_DIRECTOR_FIX: &str = "leave keepalived running, and repair a director; `lvs-agent check-config` lists \
     refused scripts. If only keepalived's own address is in the way, stop keepalived instead (docs/migrate.md)";
 const ADVERTS_FIX: &str = "make the group's `vrrp` settings match the master's, or stop keepalived instead (docs/migrate.md)";
 
+/// `allowed` is for the declared document.
 pub(super) fn takeover_obstacle(
     state: &State,
     vip: &Vip,
-    responses: &NodeResponses,
+    reports: &GroupReports<'_>,
+    allowed: &AllowedDirectors<'_>,
 ) -> Option<v1::Reason> {
     let reason = |kind: &str, fix: &str, message: Option<String>| {
         Some(v1::Reason { kind: kind.to_owned(), message: message?, fix: Some(fix.to_owned()) })
     };
     // This one comes first, because the others advise stopping keepalived.
-    reason("no-director", NO_DIRECTOR_FIX, lack_of_directors(state, vip, responses))
-        .or_else(|| reason("adverts-rejected", ADVERTS_FIX, advert_rejection(vip, responses)))
-        .or_else(|| reason("no-adverts", ADVERTS_FIX, lack_of_adverts(state, vip, responses)))
+    reason("no-director", NO_DIRECTOR_FIX, lack_of_directors(state, vip, reports, allowed))
+        .or_else(|| reason("adverts-rejected", ADVERTS_FIX, advert_rejection(vip, reports)))
+        .or_else(|| reason("no-adverts", ADVERTS_FIX, lack_of_adverts(state, vip, reports)))
 }
 
 /// Lists each director's reason, if none can hold the group.
-fn lack_of_directors(state: &State, vip: &Vip, responses: &NodeResponses) -> Option<String> {
+fn lack_of_directors(
+    state: &State,
+    vip: &Vip,
+    reports: &GroupReports<'_>,
+    allowed: &AllowedDirectors<'_>,
+) -> Option<String> {
     let reason = |director: &Member| {
-        let Some(Ok(response)) = responses.get(&director.id) else {
+        let Some(report) = reports.of_node(director.id) else {
             return Some("it is unreachable".to_owned());
         };
-        if response.claimed_groups.contains(&vip.name) {
+        if report.claimed.contains(&vip.name) {
             return None;
         }
         if vip.trial {
-            return obstacle_after_trial(vip, response);
+            return obstacle_after_trial(vip, report);
         }
-        let ineligible = set_ineligibility(response, &vip.failover_set).map(str::to_owned);
-        ineligible.or_else(|| Fitness::from(response).unclaimable.remove(&vip.name))
+        let ineligible = set_ineligibility(report.response, &vip.failover_set).map(str::to_owned);
+        ineligible.or_else(|| report.unclaimable(&vip.name).cloned())
     };
     let reasons: Vec<String> = state
         .members()
-        .filter(|it| it.is_director() && state.declared_document().may_hold(&vip.failover_set, it))
+        .filter(|it| allowed.may_hold(&vip.failover_set, it))
         .map(|director| Some(format!("{} ({})", director.name, reason(director)?)))
         .collect::<Option<_>>()?;
     if reasons.is_empty() {
@@ -54,44 +59,43 @@ fn lack_of_directors(state: &State, vip: &Vip, responses: &NodeResponses) -> Opt
     Some(format!("no director can hold it: {}", reasons.join(", ")))
 }
 
-/// Returns why the director that sent `response` could not hold a group that is now on trial.
-fn obstacle_after_trial(vip: &Vip, response: &SelfResponse) -> Option<String> {
-    match response.trials.get(&vip.name) {
+/// Returns why the director that sent `report` could not hold a group that is now on trial.
+fn obstacle_after_trial(vip: &Vip, report: &GroupReport<'_>) -> Option<String> {
+    match report.response.trials.get(&vip.name) {
         None => Some("it has not examined the group yet".to_owned()),
         Some(observation) if !observation.obstacle.is_empty() => Some(observation.obstacle.clone()),
-        Some(_) => response
+        Some(_) => report
             .local_conflicts
             .contains(&vip.name)
             .then(|| "another program there has its addresses".to_owned()),
     }
 }
 
-fn advert_rejection(vip: &Vip, responses: &NodeResponses) -> Option<String> {
-    successful_responses(responses).find_map(|(_, it)| it.advert_rejections.get(&vip.name).cloned())
+fn advert_rejection(vip: &Vip, reports: &GroupReports<'_>) -> Option<String> {
+    reports.iter().find_map(|it| it.response.advert_rejections.get(&vip.name).cloned())
 }
 
 /// Describes a machine that has the addresses, but whose adverts no director receives. No contest starts without them.
-fn lack_of_adverts(state: &State, vip: &Vip, responses: &NodeResponses) -> Option<String> {
-    let holder = group_holder(vip, responses).map(|(_, response)| response);
+fn lack_of_adverts(state: &State, vip: &Vip, reports: &GroupReports<'_>) -> Option<String> {
+    let holder = reports.holder(vip);
     // A listed peer may receive the fleet's adverts without sending its own to the fleet.
-    if external_priority(vip, responses).is_some()
-        || holder.is_some_and(|it| has_group(it, vip))
+    if reports.external_priority(&vip.name).is_some()
+        || holder.is_some_and(|it| it.has_group(vip))
         || !vip.vrrp.peers.listed().is_empty()
     {
         return None;
     }
-    let local_user = successful_responses(responses)
-        .find(|(_, it)| it.local_conflicts.contains(&vip.name))
-        .and_then(|(id, _)| state.member(id))
+    let local_user = reports
+        .with_local_conflict(&vip.name)
+        .and_then(|it| state.member(it.id))
         .map(|member| format!("another program on {} has its addresses", member.name));
     let answering_host = || {
-        let mut observations =
-            successful_responses(responses).filter_map(|(_, it)| it.trials.get(&vip.name));
+        let mut observations = reports.iter().filter_map(|it| it.response.trials.get(&vip.name));
         let mac = &observations.find(|it| !it.answering_mac.is_empty())?.answering_mac;
         Some(format!("{mac} answers for its addresses"))
     };
     let user = local_user
-        .or_else(|| holder?.blocked_groups.get(&vip.name).cloned())
+        .or_else(|| holder?.response.blocked_groups.get(&vip.name).cloned())
         .or_else(answering_host)?;
     Some(format!(
         "{user}, but no director receives adverts for VRID {} on {}; the master may use AH, other peers, another \

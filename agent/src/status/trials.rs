@@ -1,7 +1,7 @@
 //! The status of VIP groups on trial, and their problems.
 
 use lvsmesh_core::health::service_health::Level;
-use lvsmesh_core::model::Vip;
+use lvsmesh_core::model::{AllowedDirectors, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
@@ -10,18 +10,24 @@ use super::causes::Evidence;
 use super::problems::Problem;
 use super::summary::join_names;
 use super::takeover::takeover_obstacle;
-use crate::fleet::reports::node_status::{NodeResponses, successful_responses};
+use crate::fleet::reports::node_status::successful_responses;
 use crate::fleet::reports::trial_groups::assess_trial;
-use crate::fleet::sets::set_holders::external_priority;
+use crate::fleet::sets::set_holders::GroupReports;
 
-pub(super) fn group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1::VipStatus {
-    let (trial, problem) = assess_trial(state, vip, responses);
+pub(super) fn group_status(
+    state: &State,
+    vip: &Vip,
+    reports: &GroupReports<'_>,
+    allowed: &AllowedDirectors<'_>,
+) -> v1::VipStatus {
+    let (trial, problem) = assess_trial(state, vip, reports, allowed);
     v1::VipStatus {
         name: vip.name.clone(),
         addresses: vip.addresses.iter().map(ToString::to_string).collect(),
         failover_set: vip.failover_set.as_str().to_owned(),
-        external_priority: external_priority(vip, responses).unwrap_or(0),
-        takeover_obstacle: takeover_obstacle(state, vip, responses).filter(|_| !vip.is_routed()),
+        external_priority: reports.external_priority(&vip.name).unwrap_or(0),
+        takeover_obstacle: takeover_obstacle(state, vip, reports, allowed)
+            .filter(|_| !vip.is_routed()),
         // The fleet leaves the group to the program that serves it.
         silent: problem.is_none(),
         trial: Some(trial),

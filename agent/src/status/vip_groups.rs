@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::failover::director_ranking::Fitness;
 use lvsmesh_core::failover::{ClaimProgress, ClaimReport};
 use lvsmesh_core::health::service_health::{Facts, Level, Reason};
-use lvsmesh_core::model::{NodeId, Vip};
+use lvsmesh_core::model::{AllowedDirectors, NodeId, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::{LEASE_AUTHORITY, Severity};
@@ -17,26 +16,25 @@ use super::problems::{Problem, Topic};
 use super::routed_vips;
 use super::summary::join_names;
 use super::takeover::takeover_obstacle;
-use crate::fleet::reports::node_status::{NodeResponses, successful_responses};
 use crate::fleet::sets::held_sets::sets_without_voter;
-use crate::fleet::sets::set_holders::{
-    external_priority, group_holder, has_external_daemon, has_group, is_left_to_other_router,
-    lagging_holder, served_addresses,
-};
+use crate::fleet::sets::set_holders::GroupReports;
 
 /// Returns the status of each VIP group, in the document's order, but with the groups on trial last.
 pub(super) fn statuses(
     state: &State,
-    responses: &NodeResponses,
+    reports: &GroupReports<'_>,
     facts: &Facts,
 ) -> Vec<v1::VipStatus> {
+    let allowed = AllowedDirectors::new(state.declared_document());
+    let services = state.document().services_by_group();
     let status = |vip: &Vip| {
         let status = if vip.trial {
-            super::trials::group_status(state, vip, responses)
+            super::trials::group_status(state, vip, reports, &allowed)
         } else if vip.is_routed() {
-            routed_vips::group_status(state, vip, responses)
+            let services = services.get(&vip.name).map(Vec::as_slice).unwrap_or_default();
+            routed_vips::group_status(state, vip, services, reports.responses)
         } else {
-            held_group_status(state, vip, responses)
+            held_group_status(state, vip, reports, &allowed)
         };
         let reason = facts.of_group(&vip.name);
         let verdict = reason.as_ref().map_or(Level::Serving, Reason::level).name().to_owned();
@@ -51,58 +49,61 @@ pub(super) fn statuses(
         .collect()
 }
 
-fn held_group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1::VipStatus {
-    let holder = group_holder(vip, responses);
+fn held_group_status(
+    state: &State,
+    vip: &Vip,
+    reports: &GroupReports<'_>,
+    allowed: &AllowedDirectors<'_>,
+) -> v1::VipStatus {
+    let holder = reports.holder(vip);
     let node_name = |id: NodeId| state.member(id).map(|member| member.name.clone());
-    let also_on = successful_responses(responses)
-        .filter(|(id, response)| {
-            holder.is_none_or(|(holder, _)| holder != *id) && has_group(response, vip)
-        })
-        .filter_map(|(id, _)| node_name(id));
-    let (set, external_priority) = (&vip.failover_set, external_priority(vip, responses));
+    let also_on = reports
+        .iter()
+        .filter(|it| holder.is_none_or(|holder| holder.id != it.id) && it.has_group(vip))
+        .filter_map(|it| node_name(it.id));
+    let (set, external_priority) = (&vip.failover_set, reports.external_priority(&vip.name));
     let mut status = v1::VipStatus {
         name: vip.name.clone(),
         addresses: vip.addresses.iter().map(ToString::to_string).collect(),
         failover_set: set.as_str().to_owned(),
         also_on: also_on.collect(),
         external_priority: external_priority.unwrap_or(0),
-        takeover_obstacle: takeover_obstacle(state, vip, responses),
+        takeover_obstacle: takeover_obstacle(state, vip, reports, allowed),
         ..v1::VipStatus::default()
     };
-    let has_other_master = is_left_to_other_router(vip, responses);
+    let has_other_master = reports.is_left_to_other_router(vip);
     let unserved_addresses = |report: &ClaimReport| {
         report.unserved_addresses(vip, has_other_master).iter().map(ToString::to_string).collect()
     };
-    let Some((id, response)) = holder else {
+    let Some(holder) = holder else {
         status.unserved_addresses = unserved_addresses(&ClaimReport::default());
         status.silent = !set.is_default() && external_priority.is_some();
-        status.advertised =
-            set.is_default() && successful_responses(responses).any(|(_, it)| it.hears_member);
+        status.advertised = set.is_default() && reports.iter().any(|it| it.response.hears_member);
         return status;
     };
-    let fitness = Fitness::from(response);
-    status.holder = node_name(id).unwrap_or_default();
-    status.disconnected = fitness.connected.get(&vip.name) == Some(&false);
+    let (response, fitness) = (holder.response, holder.response.fitness.as_ref());
+    status.holder = node_name(holder.id).unwrap_or_default();
+    status.disconnected = fitness.and_then(|it| it.connected.get(&vip.name)) == Some(&false);
     let report = ClaimReport {
-        served: served_addresses(response),
-        has_claim: response.claimed_groups.contains(&vip.name),
-        is_unclaimable: fitness.unclaimable.contains_key(&vip.name),
-        has_address_fault: fitness.incomplete.contains_key(&vip.name)
+        served: vip.addresses.iter().copied().filter(|it| holder.served.contains(it)).collect(),
+        has_claim: holder.claimed.contains(&vip.name),
+        is_unclaimable: holder.unclaimable(&vip.name).is_some(),
+        has_address_fault: fitness.is_some_and(|it| it.incomplete.contains_key(&vip.name))
             || response.unserved_addresses.contains_key(&vip.name),
     };
     let progress = ClaimProgress::of(vip, &report, has_other_master);
     status.unserved_addresses = unserved_addresses(&report);
     status.silent = progress.is_silent();
     let blocked =
-        response.blocked_groups.get(&vip.name).filter(|_| !has_external_daemon(vip, responses));
-    let awaited = awaited_release(state, vip, responses).filter(|_| status.silent);
+        response.blocked_groups.get(&vip.name).filter(|_| !reports.has_external_daemon(vip));
+    let awaited = awaited_release(state, vip, reports).filter(|_| status.silent);
     // `--wait ready` waits until the reason is empty.
     status.unclaimed_reason = awaited
         .map(|(_, reason)| reason)
         .or_else(|| blocked.cloned())
         .or_else(|| progress.awaited().map(str::to_owned))
         .unwrap_or_default();
-    status.gated = response.gated.contains(&vip.name);
+    status.gated = holder.gated.contains(&vip.name);
     if !status.gated {
         status.ungated_reason.clone_from(&response.ungated_reason);
     }
@@ -132,40 +133,39 @@ fn with_lease(status: v1::VipStatus, holder: &SelfResponse) -> v1::VipStatus {
 fn awaited_release(
     state: &State,
     vip: &Vip,
-    responses: &NodeResponses,
+    reports: &GroupReports<'_>,
 ) -> Option<(Option<String>, String)> {
     let set = &vip.failover_set;
-    let holder = group_holder(vip, responses).map(|(_, response)| response);
-    if holder.is_some_and(|it| has_group(it, vip)) {
+    let holder = reports.holder(vip);
+    if holder.is_some_and(|it| it.has_group(vip)) {
         return None;
     }
     // A lagging node explains a move to the default set only if it holds a named one.
     let holds_named_set = |id: &NodeId| {
-        let mut sets = responses.get(id).into_iter().flatten().flat_map(|it| it.sets.values());
-        sets.any(|state| state.holding)
+        reports.of_node(*id).is_some_and(|it| it.response.sets.values().any(|state| state.holding))
     };
     let lagging =
-        lagging_holder(state, vip, responses).filter(|id| !set.is_default() || holds_named_set(id));
+        reports.lagging_holder(state, vip).filter(|id| !set.is_default() || holds_named_set(id));
     let awaited = format!("the move to failover set {set} waits for");
     if let Some(member) = lagging.and_then(|id| state.member(id)) {
         let (name, revision) = (&member.name, state.revision());
         let reason = format!("{awaited} {name}, which has not applied revision {revision}");
         return Some((Some(name.clone()), reason));
     }
-    let is_awaited = holder?.sets.get(set.as_str())?.awaiting_groups.contains(&vip.name);
+    let is_awaited = holder?.response.sets.get(set.as_str())?.awaiting_groups.contains(&vip.name);
     is_awaited
         .then(|| (None, format!("{awaited} the previous holder, which still advertises the group")))
 }
 
 /// Adds the problems of groups that have no holder, no lease, or an address on another node, and of split sets.
 pub(super) fn add_holder_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) {
-    let Evidence { state, responses, facts, .. } = evidence;
+    let Evidence { state, reports, facts, .. } = evidence;
     let (statuses, without_voter) = (&evidence.status.vips, sets_without_voter(state, None));
     for (vip, status) in
         state.document().vips.iter().zip(statuses).filter(|(vip, _)| !vip.is_routed())
     {
         let name = &vip.name;
-        if let Some((node, reason)) = awaited_release(state, vip, responses) {
+        if let Some((node, reason)) = awaited_release(state, vip, reports) {
             let line = format!("VIP group {name}: {reason}");
             problems.push(match node {
                 Some(node) => Problem::of_node(Severity::Trouble, &node, line),
@@ -180,7 +180,7 @@ pub(super) fn add_holder_problems(problems: &mut Vec<Problem>, evidence: Evidenc
             problems.push(Problem::new(weight, "lvsctl vip status", line).about(topic));
         };
         let set = &vip.failover_set;
-        if !has_no_holder && status.silent && is_left_to_other_router(vip, responses) {
+        if !has_no_holder && status.silent && reports.is_left_to_other_router(vip) {
             let line = format!("VIP group {name} is left to another VRRP router");
             add(Topic::OtherRouter { group: name.clone(), has_holder: true }, line);
         }
@@ -211,7 +211,7 @@ pub(super) fn add_holder_problems(problems: &mut Vec<Problem>, evidence: Evidenc
             let line = format!(
                 "VIP group {name}: one of its addresses is also configured on {node}, which is not the holder"
             );
-            add(Topic::AlsoOn { group: name.clone(), node: node.clone() }, line);
+            add(Topic::AlsoOn { group: name.clone(), set: set.clone(), node: node.clone() }, line);
         }
     }
     for set in state.document().named_sets() {

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use super::finding::{Check, Finding};
 use crate::fleet::address_report::{MAX_REPORTED_ADDRESSES, is_global};
 use crate::kernel_target::Interfaces;
-use crate::model::PoolIndex;
+use crate::model::{AllowedDirectors, PoolIndex};
 use crate::model::{Document, Member, Role, Vip};
 use crate::state::State;
 use crate::version::Feature;
@@ -284,7 +284,8 @@ pub fn check_addressing(
     interfaces: &[OwnInterface],
 ) -> Vec<Finding> {
     let document = state.document();
-    let groups = || document.held().filter(|vip| document.may_hold(&vip.failover_set, member));
+    let allowed = AllowedDirectors::new(document);
+    let groups = || document.held().filter(|vip| allowed.may_hold(&vip.failover_set, member));
     let misplaced =
         groups().filter_map(|vip| Some(MisplacedVip::find(vip, interfaces)?.to_finding()));
     let notes = groups().filter_map(|vip| off_subnet_note(vip, interfaces));

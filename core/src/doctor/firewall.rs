@@ -15,7 +15,7 @@ use super::finding::{Check, Finding, Severity};
 use super::ruleset::Fate;
 use super::service_packets::{PacketRoutes, ServicePackets, nat_servers};
 use crate::health::data_path::{Diagnosis, Hop, Listener};
-use crate::model::{Document, Forwarding, Service};
+use crate::model::{Document, Forwarding, Service, VipIndex};
 
 /// Maximum number of services that a finding names.
 const MAX_NAMED: usize = 5;
@@ -140,13 +140,14 @@ fn input_problems<'a>(
     document: &Document,
     services: impl Iterator<Item = &'a Service>,
 ) -> BTreeMap<Problem, Vec<&'a str>> {
+    let groups = VipIndex::new(document);
     let firewalls = packets.state_filters();
     let has_notrack =
         document.fleet.ipvs.notrack || document.services.iter().any(|it| it.source_nat);
     let drops_invalid = firewalls.iter().any(|it| it.drops_invalid);
     let mut affected: BTreeMap<Problem, Vec<&str>> = BTreeMap::new();
     for service in services.filter(|it| !it.is_udp()) {
-        let vips = document.vip(&service.vip).into_iter().flat_map(|group| service.served(group));
+        let vips = groups.get(&service.vip).into_iter().flat_map(|group| service.served(group));
         let requests: Vec<_> = vips.map(|vip| packets.request(service, vip)).collect();
         let only_new =
             requests.iter().any(|request| firewalls.iter().any(|it| it.accepts_only_new(request)));

@@ -1,7 +1,7 @@
 //! Tells operators when NAT makes the directors routers although the document does not ask for that.
 
 use super::finding::{Check, Finding};
-use crate::model::{Document, IpForward};
+use crate::model::{Document, IpForward, VipIndex};
 use crate::state::State;
 
 const REMEDY: &str = "set `fleet.ipvs.ip_forward: replies`, which needs cluster version 11, or `all` if real \
@@ -40,8 +40,9 @@ fn routes_unasked(state: &State, document: &Document) -> bool {
 }
 
 fn needs_force_forwarding(state: &State, document: &Document) -> bool {
+    let groups = VipIndex::new(document);
     state.ip_forward_with(document) == IpForward::Replies
         && document.nat_services().any(|service| {
-            document.vip(&service.vip).is_some_and(|vip| service.served(vip).any(|it| it.is_ipv6()))
+            groups.get(&service.vip).is_some_and(|vip| service.served(vip).any(|it| it.is_ipv6()))
         })
 }

@@ -10,8 +10,8 @@ use super::grammar::Kind;
 use super::grammar::scalars::Scalar;
 use super::grammar::{At, Faults, Findings, limits, string};
 use crate::model::{
-    Document, Forwarding, NoQuorum, PoolSource, PortRange, Protocol, RealServer, Service, SetName,
-    Vip,
+    Document, Forwarding, NoQuorum, PoolIndex, PoolSource, PortRange, Protocol, RealServer,
+    Service, SetName, Vip, VipIndex,
 };
 
 /// Maximum number of failover sets, including the default set if it has a group.
@@ -171,12 +171,13 @@ enum ReplySource<'a> {
 
 /// Checks that NAT replies return through the director that translated the request.
 fn validate_gateways(document: &Document, findings: &mut Findings) {
+    let (groups, pools) = (VipIndex::new(document), PoolIndex::new(document));
     // By source and protocol: the first service whose replies from these ports go to this set's holder.
     let mut routes = BTreeMap::<_, BTreeMap<(PortRange, &SetName), &Service>>::new();
     for (index, service) in document.services.iter().enumerate() {
         let Some(name) = &service.gateway else { continue };
-        let gateway = document.held().find(|vip| vip.name == *name);
-        let (Some(gateway), Some(set)) = (gateway, document.set_of(service)) else { continue };
+        let gateway = groups.get(name).filter(|vip| !vip.is_routed());
+        let (Some(gateway), Some(set)) = (gateway, groups.set_of(service)) else { continue };
         let path = format!("services[{index}].gateway");
         if gateway.failover_set != *set {
             findings
@@ -193,7 +194,7 @@ fn validate_gateways(document: &Document, findings: &mut Findings) {
             continue;
         }
         let mut conflict = None;
-        for (source, protocol, ports) in nat_replies(document, service) {
+        for (source, protocol, ports) in nat_replies(&pools, service) {
             let known = routes.entry((source, protocol)).or_default();
             let other = known.iter().find(|((other_ports, other_set), _)| {
                 *other_set != set
@@ -225,11 +226,11 @@ fn validate_gateways(document: &Document, findings: &mut Findings) {
 
 /// Returns the source, protocol and ports of the replies that need the service's gateway.
 fn nat_replies<'a>(
-    document: &'a Document,
+    pools: &PoolIndex<'a>,
     service: &Service,
 ) -> Vec<(ReplySource<'a>, Protocol, PortRange)> {
     let mut replies = Vec::new();
-    for pool in document.tiers(service) {
+    for pool in pools.tiers(service) {
         let is_remote_nat = |it: &&RealServer| {
             service.forwarding_to(it) == Forwarding::Nat && !it.address.is_loopback()
         };

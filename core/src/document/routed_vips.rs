@@ -12,8 +12,8 @@ use super::vip::{VIP, format_directors};
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
 use crate::model::{
-    Document, Forwarding, Member, Pool, PoolSource, RealServer, Routed, Scheduler, SchedulerFlag,
-    Service, Unserved, Vip, text, tiers,
+    AllowedDirectors, Document, Forwarding, Member, Pool, PoolSource, RealServer, Routed,
+    Scheduler, SchedulerFlag, Service, Unserved, Vip, VipIndex, text, tiers,
 };
 
 settings! {
@@ -172,6 +172,7 @@ pub fn routing_loops<'a>(
     document: &Document,
     members: impl Iterator<Item = &'a Member>,
 ) -> Vec<Fault> {
+    let groups = VipIndex::new(document);
     let directors = members
         .filter(|it| it.is_director())
         .flat_map(|it| it.addresses.iter().map(move |address| (*address, it)));
@@ -179,7 +180,7 @@ pub fn routing_loops<'a>(
         (directors.collect(), pools_by_name(document));
     let mut findings = Findings::default();
     for service in &document.services {
-        let Some(vip) = document.routed_group(service) else { continue };
+        let Some(vip) = groups.routed_group(service) else { continue };
         for (server_path, real_server) in static_real_servers(&pools, service) {
             if let Some(director) =
                 directors.get(&real_server.address).filter(|it| vip.routed.includes(it))
@@ -200,25 +201,26 @@ pub fn abandoned_groups<'a>(
     current: &Document,
     members: impl Iterator<Item = &'a Member>,
 ) -> Vec<Fault> {
+    let (before, after) = (AllowedDirectors::new(current), AllowedDirectors::new(document));
     let directors: Vec<&Member> = members.filter(|it| it.is_director()).collect();
-    let has_director = |document: &Document, vip: &Vip| {
+    let has_director = |allowed: &AllowedDirectors<'_>, vip: &Vip| {
         directors.iter().any(|it| {
             if vip.is_routed() {
                 vip.routed.includes(it)
             } else {
-                document.may_hold(&vip.failover_set, it)
+                allowed.may_hold(&vip.failover_set, it)
             }
         })
     };
     let served: BTreeSet<&IpAddr> = current
         .vips
         .iter()
-        .filter(|vip| has_director(current, vip))
+        .filter(|vip| has_director(&before, vip))
         .flat_map(|vip| &vip.addresses)
         .collect();
     let mut findings = Findings::default();
     for (index, vip) in
-        document.vips.iter().enumerate().filter(|(_, vip)| !has_director(document, vip))
+        document.vips.iter().enumerate().filter(|(_, vip)| !has_director(&after, vip))
     {
         if let Some(address) = vip.addresses.iter().find(|it| served.contains(it)) {
             let names: Vec<&str> = directors.iter().map(|it| it.name.as_str()).collect();

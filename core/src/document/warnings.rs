@@ -6,11 +6,11 @@ use std::time::Duration;
 use super::draft::SILENT_UDP_TIMEOUT;
 use super::failover_sets;
 use super::service::loopback;
-use crate::model::PoolIndex;
 use crate::model::{
     Attach, Connections, Discovery, Document, Failback, Forwarding, NoQuorum, Pool, PoolSource,
     Registry, Scheduler, Service, text,
 };
+use crate::model::{PoolIndex, VipIndex};
 
 /// Returns the document's warnings, one per line. Warnings do not make a document invalid.
 #[must_use]
@@ -34,11 +34,12 @@ pub fn advice(document: &Document) -> Vec<String> {
 
 /// Warns about VIPs that can use none of their service's real servers.
 fn address_family_warnings(document: &Document) -> impl Iterator<Item = String> {
+    let groups = VipIndex::new(document);
     let pools = PoolIndex::new(document);
     document.services.iter().enumerate().filter_map(move |(index, service)| {
         let PoolSource::Listed(pool) = &pools.get(&service.pool)?.source else { return None };
         let has_no_real_server = |vip: &_| !pool.is_empty() && document.real_servers_for_vip(service, pool, *vip).next().is_none();
-        let vip = service.served(document.vip(&service.vip)?).find(has_no_real_server)?;
+        let vip = service.served(groups.get(&service.vip)?).find(has_no_real_server)?;
         Some(format!(
             "services[{index}]: {vip} has no real server of its address family, and only tunnels without `sync` \
              mix families"
@@ -276,8 +277,12 @@ fn silent_check_warnings(document: &Document) -> impl Iterator<Item = String> {
 
 /// Warns about routed services that depend on connection counts, which differ between directors.
 fn connection_count_warnings(document: &Document) -> impl Iterator<Item = String> {
-    let routed =
-        document.services.iter().enumerate().filter(|(_, it)| document.routed_group(it).is_some());
+    let groups = VipIndex::new(document);
+    let routed = document
+        .services
+        .iter()
+        .enumerate()
+        .filter(move |(_, it)| groups.routed_group(it).is_some());
     let pools = PoolIndex::new(document);
     routed.filter_map(move |(index, service)| {
         let has_threshold = |pool: &Pool| matches!(&pool.source, PoolSource::Listed(servers) if servers.iter().any(|it| it.upper_threshold > 0));
@@ -385,11 +390,12 @@ fn connection_loss_warnings(document: &Document) -> Vec<String> {
 
 /// Returns the names of the services whose connections another setting could keep through a failover.
 fn unkept_services(document: &Document) -> Vec<&str> {
+    let groups = VipIndex::new(document);
     let ipvs = &document.fleet.ipvs;
     let is_lost = |it: &&Service| {
         let has_no_connections =
             it.one_packet || (it.is_udp() && ipvs.connections != Connections::Keep);
-        let is_kept = ipvs.keeps_connections_of(it) || document.routed_group(it).is_some();
+        let is_kept = ipvs.keeps_connections_of(it) || groups.routed_group(it).is_some();
         !has_no_connections && !is_kept && !it.source_nat
     };
     document.services.iter().filter(is_lost).map(|it| it.name.as_str()).collect()

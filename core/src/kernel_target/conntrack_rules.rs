@@ -9,7 +9,7 @@ use super::director_settings::merge_adjacent_ranges;
 use super::exclusion::{ALL_PORTS, FTP_DATA_PORTS, FTP_PORT};
 use super::ipvs_table::service_key;
 use crate::kernel_diff::{ConntrackRules, Selector, SourceNatRule};
-use crate::model::{Document, Listen, PortRange, Protocol, Service, Vip};
+use crate::model::{Document, Listen, PortRange, Protocol, Service, Vip, VipIndex};
 
 /// Why a port belongs to a service. If several services match a packet, IPVS prefers the highest
 /// (`ip_vs_service_find`).
@@ -29,10 +29,11 @@ pub(super) fn conntrack_rules(document: &Document) -> ConntrackRules {
     if !document.fleet.ipvs.notrack && !document.services.iter().any(|it| it.source_nat) {
         return rules;
     }
+    let groups = VipIndex::new(document);
     let mut others = OtherPorts::new();
     let mut translated = Vec::new();
     for service in &document.services {
-        for address in packet_destinations(document, service) {
+        for address in packet_destinations(document, groups.get(&service.vip), service) {
             rules.notrack.insert(address);
             if service.source_nat {
                 translated.push((service, address));
@@ -53,9 +54,8 @@ pub(super) fn conntrack_rules(document: &Document) -> ConntrackRules {
 }
 
 /// Returns the addresses to which the packets of a service can be sent.
-fn packet_destinations(document: &Document, service: &Service) -> Vec<IpAddr> {
-    let groups = document.vip(&service.vip).into_iter();
-    let served: Vec<IpAddr> = groups.flat_map(|vip| service.served(vip)).collect();
+fn packet_destinations(document: &Document, group: Option<&Vip>, service: &Service) -> Vec<IpAddr> {
+    let served: Vec<IpAddr> = group.into_iter().flat_map(|vip| service.served(vip)).collect();
     if !matches!(service.listen, Listen::Mark { marking: None, .. }) {
         return served;
     }

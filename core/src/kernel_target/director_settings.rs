@@ -1,5 +1,6 @@
 //! A director's kernel settings other than the IPVS table.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -17,9 +18,11 @@ use crate::kernel_diff::ipvs_settings::{
     BACKUP_ONLY, SyncDaemon, SyncRole, Timeout, WantedGlobals,
 };
 use crate::kernel_diff::{DirectorSettings, RealServerConfig, Sysctl, Want, arp_sysctls};
-use crate::model::OnFailure;
 use crate::model::ipvs::setting_named;
-use crate::model::{Attach, Connections, Document, Listen, PortRange, Scheduler, Vip};
+use crate::model::{
+    Attach, Connections, Document, Listen, OnFailure, PoolIndex, PortRange, Scheduler, Vip,
+    VipIndex,
+};
 use crate::state::State;
 
 /// IPVS sysctls for routed VIPs. The router may move a connection to another director at any packet, and may send ICMP
@@ -35,8 +38,9 @@ const TIMED_SYNC_SYSCTLS: [(&str, i64); 2] = [("sync_period", 0), ("sync_refresh
 /// purpose and side effect. Omits sysctls that the document sets.
 #[must_use]
 pub fn implied_sysctls(document: &Document) -> Vec<(&'static str, &'static str)> {
+    let pools = PoolIndex::new(document);
     let drains_on_failure =
-        |pool: &str| document.pool(pool).is_some_and(|pool| pool.on_failure == OnFailure::Drain);
+        |pool: &str| pools.get(pool).is_some_and(|pool| pool.on_failure == OnFailure::Drain);
     let has_udp_service = document.services.iter().any(|it| it.is_udp() && !it.one_packet);
     let has_persistent_drain = document
         .services
@@ -98,12 +102,13 @@ pub(super) fn plan_director_settings(
         director.globals = WantedGlobals::default();
         director.sysctls.retain(|name, _| !name.0.starts_with("net/ipv4/vs/"));
     }
+    let services = LazyCell::new(|| state.document().services_by_group());
     for vip in state.document().routed() {
         let addresses =
             vip.served().filter(|address| !real_server_config.addresses.contains(address));
         let mut table: BTreeMap<_, _> =
             addresses.map(|address| (address, BTreeSet::new())).collect();
-        for service in state.document().services.iter().filter(|it| it.vip == vip.name) {
+        for service in services.get(&vip.name).into_iter().flatten() {
             for address in service.served(vip) {
                 table
                     .entry(address)
@@ -232,10 +237,11 @@ fn settings_from_document(document: &Document, roles: &GroupRoles) -> DirectorSe
 
 /// Returns one mark rule per IP version for each service that marks its ports.
 fn mark_rules(document: &Document) -> Marks {
+    let groups = VipIndex::new(document);
     let mut marks = Marks::new();
     for service in &document.services {
         let Listen::Mark { mark, marking: Some(marking) } = &service.listen else { continue };
-        let Some(vip) = document.vip(&service.vip) else { continue };
+        let Some(vip) = groups.get(&service.vip) else { continue };
         for ipv6 in [false, true] {
             let addresses: BTreeSet<IpAddr> =
                 service.served(vip).filter(|address| address.is_ipv6() == ipv6).collect();

@@ -1,5 +1,7 @@
 //! Computes a node's complete plan from scratch.
 
+use std::collections::BTreeSet;
+
 use super::director_settings::plan_director_settings;
 use super::forwarding_setup;
 use super::holdings::{GroupRoles, Holdings};
@@ -7,7 +9,7 @@ use super::ipvs_table::virtual_services;
 use super::lookup_cache::LookupCache;
 use super::real_server_setup::plan_real_server_config;
 use crate::kernel_diff::{NodePlan, Table};
-use crate::model::{Document, NodeId, Vip};
+use crate::model::{Document, NodeId, Vip, VipIndex};
 use crate::state::State;
 
 /// Computes the desired kernel state of `node`. If `is_holder` is set, it holds every VIP group.
@@ -61,12 +63,12 @@ pub(super) fn plan_from_scratch(
 /// groups that it may not hold.
 #[must_use]
 pub fn node_needs_table(state: &State, plan: &NodePlan) -> bool {
-    has_service_in(state.document(), |vip| {
-        vip.is_routed() || plan.vips.iter().any(|it| it.name == vip.name)
-    })
+    let planned: BTreeSet<&String> = plan.vips.iter().map(|vip| &vip.name).collect();
+    has_service_in(state.document(), |vip| vip.is_routed() || planned.contains(&vip.name))
 }
 
 pub(crate) fn has_service_in(document: &Document, is_included: impl Fn(&Vip) -> bool) -> bool {
-    let mut groups = document.services.iter().filter_map(|service| document.vip(&service.vip));
+    let index = VipIndex::new(document);
+    let mut groups = document.services.iter().filter_map(|service| index.get(&service.vip));
     groups.any(|vip| vip.served().next().is_some() && is_included(vip))
 }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use super::State;
 use super::port_changes::with_changed_port;
 use crate::health::Unhealthy;
-use crate::model::{NewServers, Pool, RealServer};
+use crate::model::{NewServers, Pool, PoolIndex, RealServer};
 use crate::version::Feature;
 
 /// For each new real server: the names of the pools in which it starts as down.
@@ -19,13 +19,13 @@ impl State {
         &self,
         next: impl IntoIterator<Item = (&'a Pool, &'a [RealServer])>,
     ) -> UnprobedServers {
+        let pools = PoolIndex::new(self.document());
         let mut new = BTreeMap::<SocketAddr, Vec<String>>::new();
         for (pool, servers) in next {
             if pool.new_servers == NewServers::Up || pool.checks.is_empty() {
                 continue;
             }
-            let current =
-                self.document().pool(&pool.name).map_or(&[][..], |it| self.real_servers(it));
+            let current = pools.get(&pool.name).map_or(&[][..], |it| self.real_servers(it));
             let current: BTreeSet<SocketAddr> =
                 current.iter().map(RealServer::socket_addr).collect();
             let is_kept = |server: &&RealServer| {

@@ -1,5 +1,7 @@
 //! Output of `lvsctl explain` for a VIP group: each director's standing, and the effect of the holder's failure.
 
+use std::collections::BTreeSet;
+
 use lvsmesh_core::model::{Document, Failback, SetName};
 use lvsmesh_proto::internal::status::{DirectorState, RaftRole};
 use lvsmesh_proto::v1::{
@@ -77,9 +79,9 @@ impl<'a> VipExplanation<'a> {
                 (directors, outlook)
             }
         };
-        let is_on_group =
-            |name: &str| document.services.iter().any(|it| it.name == name && it.vip == vip.name);
-        let services = status.services.iter().filter(|it| is_on_group(&it.name)).map(|it| {
+        let on_group = document.services.iter().filter(|it| it.vip == vip.name);
+        let on_group: BTreeSet<&String> = on_group.map(|it| &it.name).collect();
+        let services = status.services.iter().filter(|it| on_group.contains(&it.name)).map(|it| {
             let verdict = ServiceHealth::for_service(it).severity.name();
             ServiceVerdict { name: &it.name, verdict }
         });

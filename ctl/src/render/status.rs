@@ -120,11 +120,12 @@ fn service_table(services: &[ServiceStatus], vips: &[VipStatus], wide: bool) -> 
     }
     // A service and its real servers share columns, so that failures are easy to scan for.
     let mut rows: Vec<[String; 4]> = Vec::new();
+    let on_trial: BTreeSet<&String> =
+        vips.iter().filter(|vip| vip.trial.is_some()).map(|vip| &vip.name).collect();
     for service in services {
         let ServiceStatus { name, listens, scheduler, ready, total, real_servers, sorry, .. } =
             service;
-        let is_on_trial = vips.iter().any(|vip| vip.trial.is_some() && vip.name == service.vip);
-        let suffix = if is_on_trial { " (on trial)" } else { "" };
+        let suffix = if on_trial.contains(&service.vip) { " (on trial)" } else { "" };
         rows.push([
             format!("{name}  {}{suffix}", listens.join(", ")),
             format!("{ready}/{total} ready"),

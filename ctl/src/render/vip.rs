@@ -2,6 +2,8 @@
 
 mod fencing;
 
+use std::collections::BTreeMap;
+
 use lvsmesh_core::model::{Attach, Document, Vip};
 use lvsmesh_proto::v1::{StatusResponse, VipStatus};
 use serde::Serialize;
@@ -24,9 +26,9 @@ pub(crate) fn select_groups<'a>(
     name: Option<&str>,
 ) -> Vec<GroupWithStatus<'a>> {
     let wanted = document.vips.iter().filter(|vip| name.is_none_or(|name| vip.name == name));
-    let find_status =
-        |vip: &'a Vip| status.vips.iter().find(|find_status| find_status.name == vip.name);
-    wanted.filter_map(|vip| Some((vip, find_status(vip)?))).collect()
+    let statuses: BTreeMap<&String, &VipStatus> =
+        status.vips.iter().map(|it| (&it.name, it)).collect();
+    wanted.filter_map(|vip| Some((vip, *statuses.get(&vip.name)?))).collect()
 }
 
 fn arp_responder_label(attach: Attach) -> &'static str {
@@ -75,6 +77,7 @@ pub(crate) fn render_vip_status(
     ];
     let statuses: Vec<&VipStatus> = groups.iter().map(|(_, observed)| *observed).collect();
     let mut text = format_group_table(headings, rows, &statuses);
+    let has_named_sets = document.has_named_sets();
     for (vip, observed) in groups {
         if vip.trial {
             text +=
@@ -88,7 +91,7 @@ pub(crate) fn render_vip_status(
         let split_brain = split_brain_lines(document, status, vip, observed);
         let fences = describe_fences(vip.attach, observed);
         let fences: Vec<&str> = fences.iter().map(String::as_str).collect();
-        let set = if document.has_named_sets() {
+        let set = if has_named_sets {
             format!(", failover_set: {}", vip.failover_set)
         } else {
             String::new()

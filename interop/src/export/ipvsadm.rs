@@ -7,7 +7,7 @@ use lvsmesh_core::command::{Apply, Candidate, Command};
 use lvsmesh_core::kernel_diff::Table;
 use lvsmesh_core::kernel_target::{plan_node, service_keys};
 use lvsmesh_core::model::{
-    Document, Listen, NewServers, NodeId, PoolSource, Role, Service, SetName,
+    Document, Listen, NewServers, NodeId, PoolIndex, PoolSource, Role, Service, SetName, VipIndex,
 };
 use lvsmesh_core::state::State;
 
@@ -45,13 +45,20 @@ pub fn export(document: &Document) -> Exported {
     let Saved { text, unsaid, refused } = save(&to_list_response(&table), false);
     notes.extend(unsaid);
     notes.extend(refused.iter().map(|reason| format!("`ipvsadm -R` would fail at {reason}")));
-    let omitted = document.services.iter().filter(|service| !is_served(document, service, &table));
+    let (groups, pools) = (VipIndex::new(document), PoolIndex::new(document));
+    let omitted =
+        document.services.iter().filter(|service| !is_served(&groups, &pools, service, &table));
     Exported { text, notes, omitted_services: omitted.map(|it| it.name.clone()).collect() }
 }
 
 /// Whether `table` has `service` with its real servers.
-fn is_served(document: &Document, service: &Service, table: &Table) -> bool {
-    let Some((vip, pool)) = document.vip(&service.vip).zip(document.pool(&service.pool)) else {
+fn is_served(
+    groups: &VipIndex<'_>,
+    pools: &PoolIndex<'_>,
+    service: &Service,
+    table: &Table,
+) -> bool {
+    let Some((vip, pool)) = groups.get(&service.vip).zip(pools.get(&service.pool)) else {
         return false;
     };
     !matches!(pool.source, PoolSource::Discovery(_))

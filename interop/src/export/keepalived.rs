@@ -13,15 +13,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use lvsmesh_core::model::{
-    Auth, Check, Checksum, Document, Encapsulation, Forwarding, Garp, Listen, Mail, MailTls,
-    NewServers, OnFailure, Peers, Pool, PoolSource, Protocol, RealServer, SchedulerFlag, Service,
-    TunnelChecksum, Vip, VipRoute, VrrpVersion,
+    AllowedDirectors, Auth, Check, Checksum, Document, Encapsulation, Forwarding, Garp, Listen,
+    Mail, MailTls, NewServers, OnFailure, Peers, Pool, PoolIndex, PoolSource, Protocol, RealServer,
+    SchedulerFlag, Service, SetName, TunnelChecksum, Vip, VipIndex, VipRoute, VrrpVersion,
 };
 
 use super::Exported;
 use super::firewall_notes::{notrack_note, source_nat_note};
 use crate::agent_config::AgentFile;
-use failover_sets::may_hold;
 use writer::{Writer, format_seconds, quote_if_needed};
 
 /// Inputs of an export that are not in the document.
@@ -67,10 +66,12 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
     }
     let own_addresses = node.and_then(|node| context.directors.get(node));
     let own_addresses = own_addresses.map(Vec::as_slice).unwrap_or_default();
+    let allowed = AllowedDirectors::new(document);
+    let is_excluded = |set: &SetName| node.is_some_and(|node| !allowed.allows(set, node));
     // The default set comes first, which is how an import recognizes it.
     for set in document.failover_sets() {
         let vips = instances.groups_in(set);
-        if !may_hold(document, set, node) {
+        if is_excluded(set) {
             for vip in document.groups_in(set) {
                 out.add_note(format!(
                     "VIP group {}: omitted with its services, because `directors` excludes this director",
@@ -81,20 +82,29 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
         }
         out.write_sync_group(&instances, set);
         out.add_fault_notes(document, set);
+        let order = failover_sets::preference(document, set);
         for mut vip in vips.cloned() {
             if let Peers::Unicast(entries) = &mut vip.vrrp.peers {
                 entries.retain(|peer| !own_addresses.contains(peer));
             }
             let source = out.select_advert_source(&mut vip, own_addresses);
-            out.write_vrrp_instance(document, &vip, node, source, other_directors.as_deref());
+            out.write_vrrp_instance(
+                document,
+                &vip,
+                &order,
+                node,
+                source,
+                other_directors.as_deref(),
+            );
         }
     }
+    let (groups, pool_index) = (VipIndex::new(document), PoolIndex::new(document));
     for service in &document.services {
-        let (Some(vip), Some(pool)) = (document.vip(&service.vip), document.pool(&service.pool))
+        let (Some(vip), Some(pool)) = (groups.get(&service.vip), pool_index.get(&service.pool))
         else {
             continue;
         };
-        if !vip.is_routed() && !may_hold(document, &vip.failover_set, node) {
+        if !vip.is_routed() && is_excluded(&vip.failover_set) {
             continue;
         }
         match &service.listen {
@@ -149,7 +159,7 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
         if pool.min_healthy > 0 {
             out.add_note(format!("pool {}: keepalived has no min_healthy", pool.name));
         }
-        let sorry_pool = pool.sorry_pool().and_then(|name| document.pool(name));
+        let sorry_pool = pool.sorry_pool().and_then(|name| pool_index.get(name));
         let Some(sorry_pool) = sorry_pool else { continue };
         if matches!(&sorry_pool.source, PoolSource::Listed(entries) if entries.len() > 1) {
             out.add_note(format!(
@@ -218,7 +228,8 @@ impl Writer {
                 let lvsmesh_core::model::Sync { interface, id, group, port, ttl, maxlen } = sync;
                 // Without `inst`, keepalived runs the master and the backup daemon, as named sets need.
                 let vip = document.held().next().filter(|vip| {
-                    document.named_sets().next().is_none() && may_hold(document, &vip.failover_set, node)
+                    let allows = |node| AllowedDirectors::new(document).allows(&vip.failover_set, node);
+                    !document.has_named_sets() && node.is_none_or(allows)
                 });
                 let instance = vip.map(|vip| quote_if_needed(out.instance_name(&vip.name)));
                 let instance_arg = instance.map(|name| format!(" inst {name}")).unwrap_or_default();
@@ -275,12 +286,13 @@ impl Writer {
         &mut self,
         document: &Document,
         vip: &Vip,
+        order: &[&str],
         node: Option<&str>,
         source: Option<IpAddr>,
         other_directors: Option<&[&[IpAddr]]>,
     ) {
         let (vrrp, name) = (&vip.vrrp, quote_if_needed(self.instance_name(&vip.name)));
-        let priority = self.instance_priority(document, vip, node);
+        let priority = self.instance_priority(document, vip, order, node);
         if vrrp.checksum == Checksum::Plain && vrrp.version == VrrpVersion::V3 {
             self.add_note(format!("VIP group {}: with keepalived 2.2.8 or later, add v3_checksum_as_v2 to its vrrp_instance", vip.name));
         }

@@ -11,7 +11,7 @@ use lvsmesh_core::state::State;
 use crate::fleet::reports::node_status::{
     NodeResponses, reported_set_holder, successful_responses,
 };
-use crate::fleet::sets::set_holders::{has_group, is_left_to_other_router};
+use crate::fleet::sets::set_holders::GroupReports;
 
 pub(crate) fn live_directors(
     state: &State,
@@ -46,17 +46,16 @@ pub(crate) fn live_directors(
 
     // A group that only lacks a holder at this moment counts as served, because a failover may be under way.
     let recorded = Facts::recorded(state);
+    let groups = GroupReports::new(responses);
     let is_unserved = |vip: &&Vip| {
         if vip.is_routed() {
             return recorded.of_group(&vip.name) == Some(Reason::NotAnnounced);
         }
         let is_unclaimable =
             !unclaimable.is_empty() && unclaimable.iter().all(|it| it.contains_key(&vip.name));
-        let is_claimed = || {
-            successful_responses(responses)
-                .any(|(_, it)| it.claimed_groups.contains(&vip.name) && has_group(it, vip))
-        };
-        (is_unclaimable || is_left_to_other_router(vip, responses)) && !is_claimed()
+        let is_claimed =
+            || groups.iter().any(|it| it.claimed.contains(&vip.name) && it.has_group(vip));
+        (is_unclaimable || groups.is_left_to_other_router(vip)) && !is_claimed()
     };
     directors.unserved_groups =
         state.document().vips.iter().filter(is_unserved).map(|it| it.name.clone()).collect();

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::doctor::UnmanagedServers;
-use lvsmesh_core::model::{Document, NodeId, Vip};
+use lvsmesh_core::model::{AllowedDirectors, Document, NodeId, Vip};
 use lvsmesh_core::state::State;
 
 use super::address_count_check::slow_release_warnings;
@@ -31,8 +31,9 @@ pub(crate) async fn interface_warnings(
         let reports = fleet.query_directors().await;
         warnings.extend(format_missing_interfaces(state, &reports, document));
         let directors = MemberInterfaces::new(state, &reports);
+        let allowed = AllowedDirectors::new(document);
         warnings
-            .extend(changed.iter().flat_map(|vip| placement_warnings(&directors, document, vip)));
+            .extend(changed.iter().flat_map(|vip| placement_warnings(&directors, &allowed, vip)));
     }
     warnings.extend(slow_release_warnings(fleet, state, document).await);
     let servers = UnmanagedServers::new(state, document);
@@ -46,10 +47,10 @@ pub(crate) async fn interface_warnings(
 
 fn placement_warnings(
     directors: &MemberInterfaces<'_>,
-    document: &Document,
+    allowed: &AllowedDirectors<'_>,
     vip: &Vip,
 ) -> Vec<String> {
-    let without_mac = directors.directors_without_mac(document, vip);
+    let without_mac = directors.directors_without_mac(allowed, vip);
     if !without_mac.is_empty() {
         return vec![format!(
             "vips/{}: {} has no MAC address on {}, so this group cannot be served there; use an Ethernet interface, or \
@@ -59,15 +60,15 @@ fn placement_warnings(
             without_mac.join(", ")
         )];
     }
-    let misplacements = directors.misplacements(document, vip).into_iter();
+    let misplacements = directors.misplacements(allowed, vip).into_iter();
     misplacements.map(|it| format!("{}; run `{}`", it.line, it.command)).collect()
 }
 
 /// Returns each director with each interface of the groups that it may hold.
 fn needed_interfaces<'a>(state: &State, document: &'a Document) -> BTreeSet<(NodeId, &'a str)> {
-    let mut needed = BTreeSet::new();
+    let (mut needed, allowed) = (BTreeSet::new(), AllowedDirectors::new(document));
     for vip in document.held() {
-        let directors = state.members().filter(|it| document.may_hold(&vip.failover_set, it));
+        let directors = state.members().filter(|it| allowed.may_hold(&vip.failover_set, it));
         let names = [vip.interface.as_str(), vip.advert_interface()];
         needed.extend(directors.flat_map(|it| names.map(|name| (it.id, name))));
     }
@@ -78,10 +79,10 @@ fn needed_interfaces<'a>(state: &State, document: &'a Document) -> BTreeSet<(Nod
 fn reported_interfaces<'a>(
     state: &'a State,
     reports: &'a NodeResponses,
-    document: &Document,
+    allowed: &AllowedDirectors<'_>,
     vip: &Vip,
 ) -> Vec<(&'a str, &'a [String])> {
-    let directors = state.members().filter(|it| document.may_hold(&vip.failover_set, it));
+    let directors = state.members().filter(|it| allowed.may_hold(&vip.failover_set, it));
     directors
         .filter_map(|member| {
             let report = reports.get(&member.id)?.as_ref().ok()?;
@@ -96,9 +97,9 @@ fn format_missing_interfaces(
     document: &Document,
 ) -> Vec<String> {
     let vips = document.vips.iter().enumerate().filter(|(_, vip)| !vip.is_routed());
-    let mut warnings = Vec::new();
+    let (mut warnings, allowed) = (Vec::new(), AllowedDirectors::new(document));
     for (index, vip) in vips {
-        let reported = reported_interfaces(state, reports, document, vip);
+        let reported = reported_interfaces(state, reports, &allowed, vip);
         let needs = [
             ("interface", Some(vip.interface.as_str()), "serve this group"),
             (

@@ -85,7 +85,9 @@ pub(crate) async fn explain_service_weights(
     let has_quorum = quorum_leader(&kernel.fleet.raft.status.borrow(), &reports).is_some();
     if let Some(view) = kernel_target::explain(&state).iter().find(|view| view.name == service) {
         if let Some(vip) = current.document().routed().find(|vip| vip.name == view.vip) {
-            let status = routed_vips::group_status(&state, vip, &reports);
+            let services = state.document().services.iter().filter(|it| it.vip == vip.name);
+            let services: Vec<_> = services.collect();
+            let status = routed_vips::group_status(&state, vip, &services, &reports);
             (response.holder, response.routed) = (status.holder, status.routed);
         }
         let verdict = verdict_facts(&current, &reports, has_quorum).verdict(view);

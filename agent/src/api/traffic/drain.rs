@@ -10,8 +10,7 @@ use lvsmesh_core::command::{Command, Drain, Place};
 use lvsmesh_core::document::dh_zero_weight_warning;
 use lvsmesh_core::kernel_target;
 use lvsmesh_core::kernel_target::UndrainOutlook;
-use lvsmesh_core::model::RealServer;
-use lvsmesh_core::model::{Member, Scheduler};
+use lvsmesh_core::model::{Member, RealServer, Scheduler, VipIndex};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_core::vrrp::Master;
@@ -25,7 +24,9 @@ use crate::api::reads::explain_weights;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::sets::set_holders::GroupReports;
 use crate::health::on_demand::OnDemandChecks;
+use crate::status::found_services::drain_warning;
 
 pub(crate) async fn drain_real_servers(
     fleet: &FleetHandle,
@@ -215,9 +216,9 @@ async fn foreign_master_warnings(
         (only_service.is_empty() || view.name == only_service)
             && view.real_servers.iter().any(|it| drained.contains(&it.address))
     });
-    affected
-        .filter_map(|view| crate::status::found_services::drain_warning(&state, view, &responses))
-        .collect()
+    let (groups, reports) =
+        (VipIndex::new(state.declared_document()), GroupReports::new(&responses));
+    affected.filter_map(|view| drain_warning(&groups, view, &reports)).collect()
 }
 
 /// Returns warnings about the effect on clients of draining these real servers. An empty `only_service` covers

@@ -2,12 +2,14 @@
 
 use lvsmesh_core::change::preview::services_left_without_servers;
 use lvsmesh_core::command::Command;
+use lvsmesh_core::model::VipIndex;
 use lvsmesh_core::state::State;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout_at;
 
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::sets::set_holders::GroupReports;
 use crate::status::found_services::drain_warning;
 
 /// Two commands that run at once must not each count on the server that the other takes away.
@@ -41,7 +43,9 @@ impl Outages {
         if !services.is_empty() {
             // Another VRRP daemon may still serve them.
             let responses = fleet.query_directors().await;
-            services.retain(|view| drain_warning(&before, view, &responses).is_none());
+            let groups = VipIndex::new(before.declared_document());
+            let reports = GroupReports::new(&responses);
+            services.retain(|view| drain_warning(&groups, view, &reports).is_none());
         }
         let lines = services.iter().map(|view| {
             format!("service {} has no other real server: new clients are refused", view.name)

@@ -15,7 +15,7 @@ use lvsmesh_core::failover::failback::{
 };
 use lvsmesh_core::kernel_diff::SyncRole;
 use lvsmesh_core::kernel_target::service_keys;
-use lvsmesh_core::model::{Document, Member, SetName};
+use lvsmesh_core::model::{Document, Member, SetName, VipIndex};
 use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::{Connection, Connections, Ipvs};
 use lvsmesh_proto::internal::v1::{CompareRequest, CompareResponse};
@@ -196,8 +196,9 @@ async fn active_connections() -> Result<BTreeMap<String, u64>, KernelError> {
 }
 
 fn services_in_set(document: &Document, set: &SetName) -> BTreeSet<String> {
-    let services = document.services.iter().filter(|it| document.set_of(it) == Some(set));
-    let keys = services.filter_map(|it| Some(service_keys(it, document.vip(&it.vip)?)));
+    let groups = VipIndex::new(document);
+    let services = document.services.iter().filter(|it| groups.set_of(it) == Some(set));
+    let keys = services.filter_map(|it| Some(service_keys(it, groups.get(&it.vip)?)));
     keys.flatten().map(|key| key.to_string()).collect()
 }
 

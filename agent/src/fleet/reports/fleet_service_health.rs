@@ -18,21 +18,20 @@ use super::node_status::{
 };
 use super::route_announcement_status::{director_routes, forwarding_directors};
 use super::trial_groups::trial_problems;
-use crate::fleet::sets::set_holders::{
-    external_priority, group_holder, is_contested, lagging_holder, served_addresses,
-};
+use crate::fleet::sets::set_holders::{GroupReport, GroupReports};
 
 /// Collects the inputs for rating each service's health. `has_quorum` is whether most voters follow a leader.
 pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum: bool) -> Facts {
     let has_unreachable_director = || {
         state.members().any(|it| it.is_director() && !matches!(responses.get(&it.id), Some(Ok(_))))
     };
+    let reports = GroupReports::new(responses);
     let (mut holding, mut in_named_sets) = (Holding::Nobody, BTreeMap::new());
     for view in fleet_view::all_set_views(state, &membership::voters(state.members()), responses) {
         if !view.set.is_default() {
-            in_named_sets.extend(named_set_holdings(state, &view, responses));
-        } else if let Some((id, response)) = reported_holder(responses) {
-            holding = Holding::By(holder_problems(state, &view, id, response));
+            in_named_sets.extend(named_set_holdings(state, &view, &reports));
+        } else if let Some(report) = reports.default_holder() {
+            holding = Holding::By(holder_problems(state, &view, report));
         } else if !has_quorum && has_unreachable_director() {
             holding = Holding::Unknown;
         }
@@ -69,15 +68,16 @@ pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum
             successful_responses(responses).map(|(_, response)| response),
         ),
         routed: state.document().routed().map(group_announcement).collect(),
-        trials: trial_problems(state, responses),
+        trials: trial_problems(state, &reports),
         full: successful_responses(responses)
             .flat_map(|(_, it)| it.full_services.clone())
             .collect(),
     }
 }
 
-/// Collects the problems of node `id` as the holder of the set that `view` describes.
-fn holder_problems(state: &State, view: &FleetView, id: NodeId, response: &SelfResponse) -> Holder {
+/// Collects the problems of a node as the holder of the set that `view` describes.
+fn holder_problems(state: &State, view: &FleetView, report: &GroupReport<'_>) -> Holder {
+    let (id, response) = (report.id, report.response);
     let mut holder = Holder::of(view, id, Fitness::from(response));
     if view.set.is_default() {
         holder.unleased = !response.unleased.is_empty();
@@ -89,7 +89,7 @@ fn holder_problems(state: &State, view: &FleetView, id: NodeId, response: &SelfR
     holder.silent = silent_groups(
         state,
         &view.set,
-        &served_addresses(response),
+        &report.served,
         &response.claimed_groups.iter().cloned().collect(),
     );
     holder.unconfirmed.extend(response.unconfirmed_groups.clone());
@@ -102,25 +102,22 @@ fn holder_problems(state: &State, view: &FleetView, id: NodeId, response: &SelfR
 fn named_set_holdings(
     state: &State,
     view: &FleetView,
-    responses: &NodeResponses,
+    reports: &GroupReports<'_>,
 ) -> Vec<(String, Arc<Holding>)> {
     let groups = || state.document().groups_in(&view.set);
     let has_unreachable_director = view.directors.iter().any(|id| !view.nodes.contains_key(id));
     let mut by_holder = BTreeMap::<NodeId, Arc<Holding>>::new();
     let holding_of = |vip: &Vip| {
-        let holding = match group_holder(vip, responses) {
-            Some((id, response)) => Arc::clone(by_holder.entry(id).or_insert_with(|| {
+        let holding = match reports.holder(vip) {
+            Some(report) => Arc::clone(by_holder.entry(report.id).or_insert_with(|| {
                 let contested = groups()
-                    .filter(|it| is_contested(it, responses))
+                    .filter(|it| reports.is_contested(it))
                     .map(|it| it.name.clone())
                     .collect();
-                Arc::new(Holding::By(Holder {
-                    contested,
-                    ..holder_problems(state, view, id, response)
-                }))
+                Arc::new(Holding::By(Holder { contested, ..holder_problems(state, view, report) }))
             })),
-            None if external_priority(vip, responses).is_some() => Arc::new(Holding::Foreign),
-            None if has_unreachable_director || lagging_holder(state, vip, responses).is_some() => {
+            None if reports.external_priority(&vip.name).is_some() => Arc::new(Holding::Foreign),
+            None if has_unreachable_director || reports.lagging_holder(state, vip).is_some() => {
                 Arc::new(Holding::Unknown)
             }
             None => Arc::new(Holding::Nobody),

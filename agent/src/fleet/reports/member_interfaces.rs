@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::doctor::Finding;
 use lvsmesh_core::doctor::{MisplacedVip, OwnInterface, UnmanagedServers, interface_of};
-use lvsmesh_core::model::{Document, Member, Vip};
+use lvsmesh_core::model::{AllowedDirectors, Member, Vip};
 use lvsmesh_core::state::State;
 
 use super::node_status::{NodeResponses, successful_responses};
@@ -35,13 +35,21 @@ impl<'a> MemberInterfaces<'a> {
         self.0.iter().map(|(member, interfaces)| (*member, &interfaces[..]))
     }
 
-    fn directors_of(&self, document: &Document, vip: &Vip) -> Vec<(&'a str, &[OwnInterface])> {
-        let directors = self.iter().filter(|(it, _)| document.may_hold(&vip.failover_set, it));
+    fn directors_of(
+        &self,
+        allowed: &AllowedDirectors<'_>,
+        vip: &Vip,
+    ) -> Vec<(&'a str, &[OwnInterface])> {
+        let directors = self.iter().filter(|(it, _)| allowed.may_hold(&vip.failover_set, it));
         directors.map(|(member, interfaces)| (member.name.as_str(), interfaces)).collect()
     }
 
-    pub(crate) fn misplacements(&self, document: &Document, vip: &Vip) -> Vec<Misplacement> {
-        let directors = self.directors_of(document, vip);
+    pub(crate) fn misplacements(
+        &self,
+        allowed: &AllowedDirectors<'_>,
+        vip: &Vip,
+    ) -> Vec<Misplacement> {
+        let directors = self.directors_of(allowed, vip);
         let mut found = BTreeMap::<MisplacedVip<'_>, Vec<&str>>::new();
         for (name, interfaces) in &directors {
             if let Some(misplaced) = MisplacedVip::find(vip, interfaces) {
@@ -65,8 +73,12 @@ impl<'a> MemberInterfaces<'a> {
     }
 
     /// Returns the directors on which the group's interface has no MAC address.
-    pub(crate) fn directors_without_mac(&self, document: &Document, vip: &Vip) -> Vec<&'a str> {
-        let directors = self.directors_of(document, vip).into_iter();
+    pub(crate) fn directors_without_mac(
+        &self,
+        allowed: &AllowedDirectors<'_>,
+        vip: &Vip,
+    ) -> Vec<&'a str> {
+        let directors = self.directors_of(allowed, vip).into_iter();
         let lacking =
             directors.filter(|(_, all)| interface_of(vip, all).is_some_and(|it| !it.has_mac));
         lacking.map(|(name, _)| name).collect()

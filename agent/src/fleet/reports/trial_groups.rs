@@ -4,36 +4,39 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::events::Fact;
 use lvsmesh_core::health::service_health::Reason;
-use lvsmesh_core::model::Vip;
+use lvsmesh_core::model::{AllowedDirectors, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::TrialObservation;
 use lvsmesh_proto::v1;
 
-use super::node_status::{NodeResponses, successful_responses};
+use super::node_status::NodeResponses;
+use crate::fleet::sets::set_holders::GroupReports;
 
 /// Returns the problem of each group on trial, by name.
 pub(super) fn trial_problems(
     state: &State,
-    responses: &NodeResponses,
+    reports: &GroupReports<'_>,
 ) -> BTreeMap<String, Option<Reason>> {
     let groups = state.declared_document().trial_groups();
-    groups.map(|vip| (vip.name.clone(), assess_trial(state, vip, responses).1)).collect()
+    let allowed = AllowedDirectors::new(state.declared_document());
+    groups.map(|vip| (vip.name.clone(), assess_trial(state, vip, reports, &allowed).1)).collect()
 }
 
-/// Returns who serves a group on trial, and the problem if nobody is known to.
+/// Returns who serves a group on trial, and the problem if nobody is known to. `allowed` is for the declared document.
 pub(crate) fn assess_trial(
     state: &State,
     vip: &Vip,
-    responses: &NodeResponses,
+    reports: &GroupReports<'_>,
+    allowed: &AllowedDirectors<'_>,
 ) -> (v1::VipTrial, Option<Reason>) {
-    let served_by = servers(state, vip, responses);
+    let served_by = servers(state, vip, reports);
     if vip.is_routed() || !served_by.is_empty() {
         return (v1::VipTrial { served_by, pending: false }, None);
     }
-    let document = state.declared_document();
-    let directors = successful_responses(responses).filter_map(|(id, response)| {
-        let director = state.member(id).filter(|it| document.may_hold(&vip.failover_set, it))?;
-        Some((director, response.trials.get(&vip.name)))
+    let directors = reports.iter().filter_map(|report| {
+        let director =
+            state.member(report.id).filter(|it| allowed.may_hold(&vip.failover_set, it))?;
+        Some((director, report.response.trials.get(&vip.name)))
     });
     let mut pending = false;
     let mut causes = Vec::new();
@@ -59,8 +62,10 @@ pub(crate) fn assess_trial(
 /// Returns a fact for each group on trial that exactly one machine serves, or that nobody does.
 pub(crate) fn trial_facts(state: &State, responses: &NodeResponses) -> Vec<Fact> {
     let is_member = |name: &str| state.member_by_name(name).is_some();
+    let reports = GroupReports::new(responses);
+    let allowed = AllowedDirectors::new(state.declared_document());
     let fact = |vip: &Vip| {
-        let (trial, problem) = assess_trial(state, vip, responses);
+        let (trial, problem) = assess_trial(state, vip, &reports, &allowed);
         let by = match trial.served_by.as_slice() {
             [server] => server.clone(),
             [] if problem == Some(Reason::TrialUnserved) => String::new(),
@@ -86,16 +91,14 @@ fn is_address_of(state: &State, old: &str, new: &str) -> bool {
 }
 
 /// Names the machines that serve the group, from the most precise kind of evidence that a director has.
-fn servers(state: &State, vip: &Vip, responses: &NodeResponses) -> Vec<String> {
-    let observations = || {
-        successful_responses(responses)
-            .filter_map(|(id, response)| Some((id, response, response.trials.get(&vip.name)?)))
-    };
+fn servers(state: &State, vip: &Vip, reports: &GroupReports<'_>) -> Vec<String> {
+    let observations =
+        || reports.iter().filter_map(|it| Some((it, it.response.trials.get(&vip.name)?)));
     let with_address = observations()
-        .filter(|(_, response, _)| response.local_conflicts.contains(&vip.name))
-        .filter_map(|(id, ..)| Some(state.member(id)?.name.clone()));
+        .filter(|(report, _)| report.local_conflicts.contains(&vip.name))
+        .filter_map(|(report, _)| Some(state.member(report.id)?.name.clone()));
     let reported = |field: fn(&TrialObservation) -> &String| {
-        observations().map(move |(.., it)| field(it).clone()).filter(|it| !it.is_empty())
+        observations().map(move |(_, it)| field(it).clone()).filter(|it| !it.is_empty())
     };
     let member_name = |source: String| {
         let mut members = state.members();

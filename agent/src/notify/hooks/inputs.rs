@@ -122,10 +122,11 @@ impl Inputs {
     pub(super) fn muted_services(&mut self, vips: &[Vip]) -> MutedServices {
         let state = Arc::clone(&self.state.borrow().state);
         let mut muted = MutedServices::default();
+        let by_group = state.document().services_by_group();
         for vip in vips {
             let is_known = self.lease_status.borrow().masters.contains_key(&vip.name);
             if self.is_held_by_other(&vip.name) {
-                let services = state.document().services.iter().filter(|it| it.vip == vip.name);
+                let services = by_group.get(&vip.name).into_iter().flatten();
                 muted.keys.extend(services.flat_map(|service| service_keys(service, vip)));
             }
             muted.is_incomplete |= !is_known;

@@ -1,5 +1,7 @@
 //! This director's observations of the VIP groups on trial, as its status reports them.
 
+use std::cell::LazyCell;
+
 use lvsmesh_core::vrrp::trial_observer::Server;
 use lvsmesh_proto::internal::v1::{SelfResponse, TrialObservation};
 
@@ -11,10 +13,11 @@ impl LocalNode {
         let Snapshot { state, report, .. } = snapshot;
         let mut observations = self.observer.trials.borrow().clone();
         let document = state.declared_document();
+        let services = LazyCell::new(|| document.services_by_group());
         for vip in document.trial_groups() {
             let Some(observation) = observations.remove(&vip.name) else { continue };
             let name = || vip.name.clone();
-            let has_service = || document.services.iter().any(|service| service.vip == vip.name);
+            let has_service = || services.contains_key(&vip.name);
             let obstacle = observation
                 .interface_fault
                 .or_else(|| report.missing_ipvs.clone().filter(|_| has_service()))

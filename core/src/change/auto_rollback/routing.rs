@@ -3,17 +3,17 @@
 use std::net::IpAddr;
 
 use crate::command::{Apply, Command};
-use crate::model::{Document, MAIN_TABLE, Vip, VipRule};
+use crate::model::{Document, MAIN_TABLE, Vip, VipIndex, VipRule};
 use crate::state::State;
 
 /// Returns a local copy of the state with the VIP groups' routes, rules and prefixes from before the unconfirmed
 /// change, or `None` if it did not touch them. The settings that decide VIP ownership stay as committed.
 #[must_use]
 pub fn with_reverted_routing(state: &State) -> Option<State> {
-    let before = &state.pending_change()?.before;
+    let before = VipIndex::new(&state.pending_change()?.before);
     let mut document = Document::clone(state.declared_document());
     for vip in &mut document.vips {
-        let old = before.vips.iter().find(|old| old.name == vip.name);
+        let old = before.get(&vip.name);
         // A prefix length implies a route to its network.
         (vip.routes, vip.rules, vip.prefixes) = old
             .map(|old| (old.routes.clone(), old.rules.clone(), old.prefixes.clone()))

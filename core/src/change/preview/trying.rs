@@ -25,10 +25,10 @@ use super::client_effects::summarize;
 use super::direct_routing::{NewServer, NewServers, new_servers, source_changes};
 use crate::health::data_path::listeners;
 use crate::health::probes::{ForwardingPath, PoolQueries, Query, agent_addresses};
-use crate::model::PoolIndex;
 use crate::model::{
     Check, CheckKind, Document, Forwarding, HeaderValue, Pool, Through, VipRoute, VipRule,
 };
+use crate::model::{PoolIndex, VipIndex};
 use crate::state::State;
 
 /// Maximum number of distinct health check probes for one change.
@@ -305,10 +305,10 @@ fn configured_paths(
     agents: &BTreeMap<IpAddr, SocketAddr>,
 ) -> BTreeSet<(IpAddr, ForwardingPath)> {
     let document = state.document();
-    let pools = PoolIndex::new(document);
+    let (groups, pools) = (VipIndex::new(document), PoolIndex::new(document));
     let mut paths = BTreeSet::new();
     for service in &document.services {
-        let Some(group) = document.vip(&service.vip) else { continue };
+        let Some(group) = groups.get(&service.vip) else { continue };
         let servers = pools.tiers(service).flat_map(|it| state.real_servers(it));
         for server in servers.filter(|it| agents.contains_key(&it.address)) {
             let forwarding = service.forwarding_to(server);

@@ -9,7 +9,7 @@ use super::held_groups;
 use crate::document::grammar::{Fault, Faults};
 use crate::document::routed_vips::{pools_by_name, static_real_servers};
 use crate::document::warnings::truncate_warnings;
-use crate::model::{Document, Member, NoQuorum};
+use crate::model::{Document, Member, NoQuorum, VipIndex};
 use crate::model::{SetName, Vip};
 
 /// Returns a fault if `document` combines named sets and connection sync, and lists the director `name` as a real
@@ -22,7 +22,8 @@ pub fn sync_loop(document: &Document, name: &str, addresses: &[IpAddr]) -> Optio
     document.fleet.ipvs.sync.as_ref()?;
     document.named_sets().next()?;
     let pools = pools_by_name(document);
-    let mut services = document.services.iter().filter(|it| document.set_of(it).is_some());
+    let groups = VipIndex::new(document);
+    let mut services = document.services.iter().filter(|it| groups.set_of(it).is_some());
     let (path, _) = services.find_map(|service| {
         static_real_servers(&pools, service).find(|(_, it)| {
             service.forwarding_to(it).keeps_ports()

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::kernel_target::{ServiceView, explain};
-use crate::model::{Forwarding, Listen, NodeName, Persistence, Protocol, RealServer, Service};
+use crate::model::{
+    Forwarding, Listen, NodeName, Persistence, Protocol, RealServer, Service, VipIndex,
+};
 use crate::state::State;
 
 /// A real server that gets new connections.
@@ -97,13 +99,14 @@ pub fn listeners(state: &State) -> Vec<Listener> {
     let document = state.document();
     let pools: BTreeMap<&String, _> =
         document.pools.iter().map(|it| (&it.name, state.real_servers(it))).collect();
+    let groups = VipIndex::new(document);
     let mut result = Vec::new();
     for (service, view) in document.services.iter().zip(explain(state)) {
         let pool = pools
             .get(view.active_sorry_pool().map_or(&view.pool, |sorry| &sorry.pool))
             .copied()
             .unwrap_or_default();
-        for vip in document.vip(&service.vip).into_iter().flat_map(|group| service.served(group)) {
+        for vip in groups.get(&service.vip).into_iter().flat_map(|group| service.served(group)) {
             let real_servers = document
                 .real_servers_for_vip(service, pool, vip)
                 .map(|it| (it.socket_addr(), it))

@@ -8,7 +8,7 @@ use crate::kernel_diff::ServiceKey;
 use crate::kernel_target::{
     Quorum, RealServerAvailability, quorums, real_server_availability, service_keys,
 };
-use crate::model::{NewServers, RealServer};
+use crate::model::{NewServers, PoolIndex, RealServer, VipIndex};
 use crate::state::State;
 
 /// The arguments of the notify calls that a stopping agent makes.
@@ -54,9 +54,9 @@ pub fn start_as_down(state: &State, services: &[String], notified: &mut Notified
         return;
     }
     let document = state.document();
+    let (groups, pools) = (VipIndex::new(document), PoolIndex::new(document));
     for service in &document.services {
-        let (Some(vip), Some(pool)) = (document.vip(&service.vip), document.pool(&service.pool))
-        else {
+        let (Some(vip), Some(pool)) = (groups.get(&service.vip), pools.get(&service.pool)) else {
             continue;
         };
         let starts_down = |real_server| {

@@ -7,15 +7,6 @@ use lvsmesh_core::model::{Document, SetName, Vip};
 use super::writer::{Writer, quote_if_needed};
 use crate::agent_config::Entry;
 
-/// Whether director `node` may hold `set`. An unknown director may.
-pub(super) fn may_hold(document: &Document, set: &SetName, node: Option<&str>) -> bool {
-    let allows = |vip: &Vip| {
-        vip.directors.is_empty()
-            || node.is_none_or(|node| vip.directors.iter().any(|it| it == node))
-    };
-    document.groups_in(set).all(allows)
-}
-
 /// Returns the preferred directors of `set`, best first. The first group that names a director decides its rank.
 pub(super) fn preference<'a>(document: &'a Document, set: &'a SetName) -> Vec<&'a str> {
     let mut seen = BTreeSet::new();
@@ -35,9 +26,9 @@ impl Writer {
         &mut self,
         document: &Document,
         vip: &Vip,
+        order: &[&str],
         node: Option<&str>,
     ) -> u8 {
-        let order = preference(document, &vip.failover_set);
         if let Some(priority) = self.agent_file.track.priority_in(&vip.failover_set) {
             let has_same_order = |set: &SetName| preference(document, set) == order;
             if self.agent_file.track.priority.is_none()
@@ -52,7 +43,7 @@ impl Writer {
             );
         }
         let rank = order.iter().position(|name| Some(*name) == node).unwrap_or(order.len());
-        let highest = self.highest_priority(document, vip);
+        let highest = self.highest_priority(document, vip, order);
         highest.saturating_sub(u8::try_from(rank).unwrap_or(u8::MAX)).max(1)
     }
 

@@ -49,12 +49,17 @@ impl Writer {
 
     /// Returns the priority of the most preferred director: the one nearest to `vrrp.priority` that leaves room for the
     /// weights. `vip take` and `vip yield` leave that key at the ends of the range.
-    pub(super) fn highest_priority(&mut self, document: &Document, vip: &Vip) -> u8 {
+    pub(super) fn highest_priority(
+        &mut self,
+        document: &Document,
+        vip: &Vip,
+        order: &[&str],
+    ) -> u8 {
         let set = &vip.failover_set;
         let weights = self.tracking_weights(document, set);
         let magnitude = |weight: &i32| u8::try_from(weight.unsigned_abs()).unwrap_or(u8::MAX);
         let Some(smallest) = weights.iter().map(magnitude).min() else { return vip.vrrp.priority };
-        let ranks = u8::try_from(preference(document, set).len()).unwrap_or(u8::MAX);
+        let ranks = u8::try_from(order.len()).unwrap_or(u8::MAX);
         if smallest < ranks {
             self.add_note(format!(
                 "failover set {set}: a weight of {smallest} does not outweigh the priorities that follow `preference`"

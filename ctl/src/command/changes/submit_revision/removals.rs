@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::model::{Document, Pool, PoolSource};
+use lvsmesh_core::model::{Document, Pool, PoolIndex, PoolSource};
 
 use crate::error::{Exit, Failure};
 
@@ -67,7 +67,8 @@ fn count_removed_real_servers(before: &Document, after: &Document) -> usize {
         PoolSource::Listed(all) => all.iter().map(|one| (one.address, one.port)).collect(),
         PoolSource::Discovery(_) => BTreeSet::new(),
     };
-    let pools = before.pools.iter().filter_map(|pool| Some((pool, after.pool(&pool.name)?)));
+    let kept = PoolIndex::new(after);
+    let pools = before.pools.iter().filter_map(|pool| Some((pool, kept.get(&pool.name)?)));
     pools.map(|(old, new)| listed(old).difference(&listed(new)).count()).sum()
 }
 

@@ -4,6 +4,8 @@
 //! are reported. Counters, rates and connections are summed, because a connection is active on only one director. With
 //! connection sync, the copies on other directors are inactive and their counters do not change.
 
+use std::collections::BTreeMap;
+
 use lvsmesh_proto::v1::{IpvsDestination, IpvsService, IpvsStatistics, ListIpvsResponse};
 
 /// Returns the merged table, and one line for each difference between the directors.
@@ -11,6 +13,7 @@ pub(super) fn merge_tables(tables: &[ListIpvsResponse]) -> (ListIpvsResponse, Ve
     let (mut merged, mut differences) = (ListIpvsResponse::default(), Vec::new());
     // For each merged service, the node that its settings came from.
     let mut source_nodes: Vec<&str> = Vec::new();
+    let mut positions = BTreeMap::<_, usize>::new();
     for table in tables {
         if merged.version.is_empty() {
             merged.version.clone_from(&table.version);
@@ -20,10 +23,9 @@ pub(super) fn merge_tables(tables: &[ListIpvsResponse]) -> (ListIpvsResponse, Ve
         merged.connection_table_size =
             merged.connection_table_size.saturating_add(table.connection_table_size);
         for service in &table.services {
-            let existing =
-                merged.services.iter().position(|other| service_key(other) == service_key(service));
-            match existing {
+            match positions.get(&service_key(service)).copied() {
                 None => {
+                    positions.insert(service_key(service), merged.services.len());
                     merged.services.push(service.clone());
                     source_nodes.push(&table.node);
                 }
@@ -74,12 +76,12 @@ fn merge_service(
     }
     sum.owned |= service.owned;
     add_statistics(&mut sum.statistics, service.statistics.as_ref());
+    let endpoint_of = |it: &IpvsDestination| (it.address.clone(), it.port);
+    let mut positions: BTreeMap<_, usize> =
+        sum.destinations.iter().map(endpoint_of).zip(0..).collect();
     for destination in &service.destinations {
-        let existing = sum
-            .destinations
-            .iter_mut()
-            .find(|other| (&other.address, other.port) == (&destination.address, destination.port));
-        let Some(existing) = existing else {
+        let position = *positions.entry(endpoint_of(destination)).or_insert(sum.destinations.len());
+        let Some(existing) = sum.destinations.get_mut(position) else {
             sum.destinations.push(destination.clone());
             continue;
         };
