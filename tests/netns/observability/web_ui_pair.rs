@@ -157,6 +157,8 @@ fn wait_for_page(browser: &Browser, description: &str, expected: impl Fn(&Page) 
 #[track_caller]
 fn check_and_save(browser: &Browser, page: &Page, name: &str) {
     let text = format!("{}\n{}", page.text, page.details).to_lowercase();
+    // The first revision lists every key whose default in files differs from the stored one.
+    let text = text.replace("ipvs.connections drop -> auto", "");
     for forbidden in ["service", "ipvs", "`", "undefined"] {
         assert!(!text.contains(forbidden), "{name}: the page has {forbidden:?}: {page:#?}");
     }
