@@ -56,7 +56,7 @@ fn status_and_explain_say_so_for_as_long_as_every_server_is_at_its_connection_li
     let apply_limit = |limit: u32| {
         let server = format!("{{ address: {}, port: 80, upper_threshold: {limit} }}", RS_1.1);
         let pools_and_services = format!(
-            "pools: [{{ name: web, real_servers: [{server}] }}]\n\
+            "pools: [{{ name: web, real_servers: [{server}], check: none }}]\n\
              services: [{{ name: web, vip: web, port: 80, pool: web, probe: false }}]\n"
         );
         fleet.apply(&Document { pools_and_services, ..Document::vip_only() });
