@@ -76,7 +76,7 @@ fn web_ui_shows_of_the_past_only_what_was_recorded() {
     // The survivor of a pair cannot commit its takeover.
     fleet.lab.cut_off(A);
     fleet.kill(A);
-    browser.show_past(&format!("moved from {A} to {B}"));
+    browser.show_past(&format!("moved from {A} to {B}: {A} is unreachable"));
     assert_eq!(browser.director_states(), [format!("{A} unreachable"), format!("{B} holder")]);
     browser.press(Key::Escape);
 

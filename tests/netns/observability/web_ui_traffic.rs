@@ -122,7 +122,7 @@ fn web_ui_shows_traffic_distribution_through_a_drain_and_a_failover() {
     lvsctl("undrain rs-1");
     tell_stage("power-off lvs-2");
     wait_for_loads(&browser, [Load::Busy, Load::Idle], [Load::Busy, Load::Down]);
-    browser.show_past("the VIPs moved from lvs-2 to lvs-1");
+    browser.show_past("the VIPs moved from lvs-2 to lvs-1: lvs-2 is unreachable");
     assert_eq!(browser.director_states(), ["lvs-1 holder", "lvs-2 unreachable"]);
     browser.show_past("of pool web is down");
     browser.wait_for(&format!("[data-at='{}:80'] .load", LVS_2.1), &["down"]);
