@@ -177,7 +177,9 @@ fn start_keepalived(groups: u8) -> ([Keepalived; 2], Lab) {
         };
         Keepalived::start(&lab, lab.node(name), &Vec::from_iter((1..=groups).map(instance)))
     });
-    pair[0].wait_for_state("MASTER", Duration::from_secs(40));
+    eventually("keepalived is master of its last group", Duration::from_secs(40), || {
+        pair[0].state_history_of(&format!("g{groups}")).pop().filter(|state| state == "MASTER")
+    });
     (pair, lab)
 }
 
