@@ -20,8 +20,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum as _};
-use lvsmesh_tests::Lab;
 use lvsmesh_tests::process::compared_releases;
+use lvsmesh_tests::{Lab, eventually};
 
 use director::{Director, Pool};
 use kind::Kind;
@@ -97,8 +97,16 @@ fn measure(directors: &mut [Director<'_>], pool: Pool, options: &Options) -> Vec
     for director in &mut *directors {
         director.configure(pool);
     }
-    // The first results change the replicated state, which is no cost of a check.
-    std::thread::sleep(pool.interval + Duration::from_secs(2));
+    // The first results are logged and replicated, which is no cost of a check.
+    if let Some(kind) = pool.kind {
+        let counts = || directors.iter().map(|it| it.check_count(kind));
+        let goals: Vec<u64> = counts().map(|count| count + 2 * u64::from(pool.size)).collect();
+        eventually("two rounds of checks", pool.interval * 3 + Duration::from_secs(30), || {
+            counts().zip(&goals).all(|(count, goal)| count >= *goal).then_some(())
+        });
+    } else {
+        std::thread::sleep(Duration::from_secs(3));
+    }
     let read = |director: &Director<'_>| Round {
         cpu_time: director.cpu_time(),
         checks: pool.kind.map_or(0, |kind| director.check_count(kind)),

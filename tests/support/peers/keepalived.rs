@@ -159,7 +159,8 @@ impl Keepalived {
             Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status();
         assert!(built.expect("Rust needs a C compiler too").success());
         let mut command = Command::new("keepalived");
-        command.arg("--check").env("LD_PRELOAD", library);
+        // Without a syslog daemon, each line would go to the system's console, which takes milliseconds.
+        command.args(["--check", "--no-syslog"]).env("LD_PRELOAD", library);
         Self::start_command(lab, node, config, command)
     }
 
