@@ -10,6 +10,9 @@ use super::node_monitor::NO_HOLDER_TIMEOUT;
 use crate::model::{SetName, text};
 use crate::time::Mono;
 
+/// Time within which a new holder asks about the outage that it has ended. Slow commits and queries can delay it.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// What one sample shows of a failover set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sighting {
@@ -114,7 +117,7 @@ impl Outages {
     /// holder all that time, the outage has no length.
     #[must_use]
     pub fn recent(&self, set: &SetName, now: Mono) -> Option<Outage> {
-        let is_old = self.0.get(set)?.end.is_some_and(|end| now.since(end) >= NO_HOLDER_TIMEOUT);
+        let is_old = self.0.get(set)?.end.is_some_and(|end| now.since(end) >= QUESTION_TIMEOUT);
         if is_old { Some(Outage::default()) } else { self.latest(set, now) }
     }
 
@@ -192,8 +195,8 @@ mod tests {
         let ongoing = after(&[(1, Sighting::Other), (2, nobody(&[]))]);
         assert_eq!([3, 7].map(|second| is_event(&ongoing, second)), [Some(false), Some(true)]);
         let ended = after(&[(1, Sighting::Other), (2, nobody(&[])), (9, Sighting::Other)]);
-        assert_eq!([10, 20].map(|second| is_event(&ended, second)), [Some(true), Some(false)]);
+        assert_eq!([20, 70].map(|second| is_event(&ended, second)), [Some(true), Some(false)]);
         let restarted = after(&[(1, nobody(&[])), (9, Sighting::Other)]);
-        assert_eq!([10, 20].map(|second| is_event(&restarted, second)), [None, Some(false)]);
+        assert_eq!([20, 70].map(|second| is_event(&restarted, second)), [None, Some(false)]);
     }
 }

@@ -113,7 +113,8 @@ pub(super) async fn record_own_end(monitor: &EventMonitor) {
 /// has seen a longer one, so the shortest counts.
 async fn ask_voters(fleet: &FleetHandle) -> Option<Outage> {
     let (state, voters) = (fleet.applied_state(), fleet.raft.status.borrow().voters.clone());
-    let voters: Vec<_> = voters.iter().filter_map(|id| state.member(*id).cloned()).collect();
+    let others = voters.iter().filter(|id| **id != fleet.identity.id);
+    let voters: Vec<_> = others.filter_map(|id| state.member(*id).cloned()).collect();
     let responses = fleet.query_nodes(voters).await;
     let seen = successful_responses(&responses).filter_map(|(_, it)| it.recent_outage.as_ref());
     seen.min_by_key(|it| it.length_ms).map(|it| Outage {
