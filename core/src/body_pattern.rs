@@ -11,8 +11,14 @@ use regex_syntax::hir::{
     Class, ClassUnicode, ClassUnicodeRange, Dot, Hir, HirKind, Look, Repetition,
 };
 
-/// Maximum number of characters, classes and assertions, once each counted repetition is written out.
-const MAX_EXPANDED_LEN: u64 = 330_000;
+/// Maximum size in bytes of an automaton with a state for each character, class, assertion and choice.
+const MAX_SIZE: u64 = 10 << 20;
+const STATE_SIZE: u64 = 32;
+/// What a choice, or each range of a class, adds to its state.
+const BRANCH_SIZE: u64 = 8;
+
+/// Maximum depth of groups, repetitions, sequences and alternatives.
+const MAX_DEPTH: usize = 50;
 
 /// Why a text is no valid pattern.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -21,7 +27,7 @@ pub enum InvalidPattern {
     Syntax(String),
     #[error("{0} are not supported")]
     Unsupported(&'static str),
-    #[error("its repetitions make it longer than {MAX_EXPANDED_LEN} characters")]
+    #[error("its repetitions are too long, or it is nested too deeply")]
     TooLarge,
 }
 
@@ -65,19 +71,35 @@ fn parse(pattern: &str) -> Result<Hir, InvalidPattern> {
     let parsed = ast::parse::Parser::new().parse(pattern);
     let parsed = parsed.map_err(|error| InvalidPattern::Syntax(error.kind().to_string()))?;
     let translated = Flags::default().translate(&parsed)?;
-    if expanded_len(&translated) > MAX_EXPANDED_LEN {
+    if size(&translated) > MAX_SIZE || depth(&parsed) > MAX_DEPTH {
         return Err(InvalidPattern::TooLarge);
     }
     Ok(translated)
 }
 
-fn expanded_len(expression: &Hir) -> u64 {
+fn size(expression: &Hir) -> u64 {
     match expression.kind() {
-        HirKind::Literal(text) => String::from_utf8_lossy(&text.0).chars().count() as u64,
-        HirKind::Repetition(it) => {
-            expanded_len(&it.sub).saturating_mul(it.max.unwrap_or(it.min).max(1).into())
+        HirKind::Literal(text) => {
+            STATE_SIZE * String::from_utf8_lossy(&text.0).chars().count() as u64
         }
-        other => other.subs().iter().map(expanded_len).fold(0, u64::saturating_add).max(1),
+        HirKind::Class(Class::Unicode(it)) => STATE_SIZE + BRANCH_SIZE * it.ranges().len() as u64,
+        HirKind::Repetition(it) => {
+            let copies = it.max.unwrap_or(it.min).max(1);
+            let choices = u64::from(copies - it.min) * (STATE_SIZE + BRANCH_SIZE);
+            size(&it.sub).saturating_mul(copies.into()).saturating_add(choices)
+        }
+        other => other.subs().iter().map(size).fold(0, u64::saturating_add).max(STATE_SIZE),
+    }
+}
+
+fn depth(expression: &Ast) -> usize {
+    let deepest = |all: &[Ast]| all.iter().map(depth).max().unwrap_or_default();
+    match expression {
+        Ast::Concat(it) => 1 + deepest(&it.asts),
+        Ast::Alternation(it) => 1 + deepest(&it.asts),
+        Ast::Repetition(it) => 1 + depth(&it.ast),
+        Ast::Group(it) => usize::from(it.is_capturing()) + depth(&it.ast),
+        _ => 0,
     }
 }
 
@@ -280,10 +302,22 @@ mod tests {
             ("(up", "unclosed group"),
             (r"\pL", "Unicode classes are not supported"),
             ("[a[b]]", "nested classes are not supported"),
-            ("(a{1000}){1000}", "its repetitions make it longer than 330000 characters"),
+            ("(a{1000}){1000}", "its repetitions are too long, or it is nested too deeply"),
         ] {
             assert_eq!(validate(pattern).unwrap_err().to_string(), cause);
         }
-        assert_eq!(validate("(a{1000}){300}"), Ok(()));
+    }
+
+    #[test]
+    fn limits_are_those_of_regex_lite() {
+        let nested = |depth| "(".repeat(depth) + "a" + &")".repeat(depth);
+        for (largest, too_large) in [
+            ("(?:a{1000}){327}".to_owned(), "(?:a{1000}){328}".to_owned()),
+            (".{0,119000}".to_owned(), ".{0,120000}".to_owned()),
+            (nested(50), nested(51)),
+        ] {
+            let verdicts = |it: &str| [validate(it).is_ok(), regex_lite::Regex::new(it).is_ok()];
+            assert_eq!([verdicts(&largest), verdicts(&too_large)], [[true; 2], [false; 2]], "{largest}");
+        }
     }
 }

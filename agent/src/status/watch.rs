@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, stream};
+use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::{thread_cpu_time, unix_ms};
 use lvsmesh_proto::v1::{Revision, StatusResponse};
@@ -63,26 +64,50 @@ pub(crate) struct StatusCache(Arc<Mutex<Option<CachedStatus>>>);
 
 #[derive(Clone, Debug)]
 pub(crate) struct CachedStatus {
-    expires_at: Instant,
+    refreshed_at: Instant,
+    lifetime: Duration,
+    landmarks: Landmarks,
     pub(crate) status: Arc<StatusResponse>,
     /// The status without its volatile fields. A refresh keeps the allocation if they are equal, so that an idle watch
     /// compares only a pointer and holds no copy.
     pub(crate) stable: Arc<StatusResponse>,
 }
 
+/// What no watcher should learn late, however large the fleet is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Landmarks {
+    revision: u64,
+    leader: Option<NodeId>,
+    holders: Vec<Option<String>>,
+}
+
+impl Landmarks {
+    fn of(fleet: &FleetHandle) -> Self {
+        let state = fleet.serving.state();
+        let reported = state.events().reported_state();
+        let sets = [&SetName::DEFAULT].into_iter().chain(reported.set_holders.keys());
+        let holders = sets.map(|set| reported.current_holder(set).map(str::to_owned)).collect();
+        Self { revision: state.revision(), leader: fleet.raft.status.borrow().leader, holders }
+    }
+}
+
 impl StatusCache {
     /// Returns the cached status, or refreshes it if it has expired. Concurrent callers wait for the refresh.
     pub(crate) async fn get_or_refresh(&self, fleet: &FleetHandle) -> CachedStatus {
         let mut last = self.0.lock().await;
-        if let Some(cached) = last.as_ref().filter(|it| Instant::now() < it.expires_at) {
+        let landmarks = Landmarks::of(fleet);
+        if let Some(cached) = &*last
+            && cached.refreshed_at.elapsed()
+                < if cached.landmarks == landmarks { cached.lifetime } else { WATCH_INTERVAL }
+        {
             return cached.clone();
         }
         let (status, cpu_time) = with_cpu_time(current_status(fleet)).await;
         let stable = Arc::new(without_volatile_fields(&status));
         let stable = last.take().map(|it| it.stable).filter(|it| *it == stable).unwrap_or(stable);
         let lifetime = (cpu_time * KEPT_FOR_CPU_TIMES).clamp(WATCH_INTERVAL, MAX_STATUS_AGE);
-        let expires_at = Instant::now() + lifetime;
-        last.insert(CachedStatus { expires_at, status: Arc::new(status), stable }).clone()
+        let (refreshed_at, status) = (Instant::now(), Arc::new(status));
+        last.insert(CachedStatus { refreshed_at, lifetime, landmarks, status, stable }).clone()
     }
 }
 

@@ -74,9 +74,10 @@ pub struct Outages(BTreeMap<SetName, Gap>);
 /// The default is the gap in which a node begins to watch.
 #[derive(Clone, Debug, Default)]
 struct Gap {
-    /// `None` if the gap began before this node watched.
+    /// `None` if the gap began while this node did not watch, as before its start or in a freeze.
     start: Option<Mono>,
     end: Option<Mono>,
+    last_sample: Mono,
     missing_voters: BTreeSet<String>,
     /// Whether this node has ended the gap by holding the set, and has yet to record that.
     is_own_end_pending: bool,
@@ -91,12 +92,14 @@ impl Outages {
             match (sighting, gap.end) {
                 (Sighting::Nobody(missing), None) => gap.missing_voters.extend(missing),
                 (Sighting::Nobody(missing_voters), Some(_)) => {
-                    *gap = Gap { start: Some(now), missing_voters, ..Gap::default() };
+                    let start = (now.since(gap.last_sample) < NO_HOLDER_TIMEOUT).then_some(now);
+                    *gap = Gap { start, missing_voters, ..Gap::default() };
                 }
                 (Sighting::Own, None) => (gap.end, gap.is_own_end_pending) = (Some(now), true),
                 (Sighting::Other, None) => gap.end = Some(now),
                 (Sighting::Own | Sighting::Other, Some(_)) => {}
             }
+            gap.last_sample = now;
         }
     }
 
@@ -172,11 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn outage_in_which_the_agent_has_started_is_unknown() {
+    fn outage_in_which_the_agent_has_started_or_was_frozen_is_unknown() {
         let expected =
             ["it is unknown when the outage began", "it is unknown how long the outage lasted"];
         assert_eq!(describe(&after(&[(1, nobody(&["a"])), (9, Sighting::Own)]), 9), expected);
         assert!(after(&[(1, Sighting::Own)]).take_own_end(SET));
+        let frozen = after(&[(1, Sighting::Own), (61, nobody(&[])), (62, Sighting::Own)]);
+        assert_eq!(describe(&frozen, 62), expected);
     }
 
     #[test]

@@ -56,14 +56,17 @@ fn assert_silent_port_moves_the_vip(fleet: &Fleet) {
 }
 
 #[test]
-fn silent_port_moves_the_vip_if_the_arbiter_answers_the_standby() {
-    let (fleet, _servers) = start_pair(&format!("arbiters: [{GATEWAY}]"));
-    assert_silent_port_moves_the_vip(&fleet);
+fn silence_of_an_arbiter_counts_only_if_it_answers_the_standby() {
+    assert_silence_counts_only_if_the_standby_gets_replies(&format!("arbiters: [{GATEWAY}]"));
 }
 
 #[test]
 fn silence_of_a_routes_gateway_counts_only_if_it_answers_the_standby() {
-    let (fleet, _servers) = start_pair(&default_route());
+    assert_silence_counts_only_if_the_standby_gets_replies(&default_route());
+}
+
+fn assert_silence_counts_only_if_the_standby_gets_replies(keys: &str) {
+    let (fleet, _servers) = start_pair(keys);
     let assert_undisturbed = |description: &str| {
         timing::assert_no_fault_for(description, OBSERVATION, || {
             let holder = &fleet.lab.node(LVS_1.0).namespace;

@@ -92,7 +92,8 @@ impl Probe {
 
     /// Whether the references are silent, and may simply ignore this director.
     pub(super) fn may_be_ignored(&self) -> bool {
-        self.segment.has_route_gateway && self.uplink.is_connected() == Some(false)
+        (self.segment.has_route_gateway || self.uplink.is_anonymous)
+            && self.uplink.is_connected() == Some(false)
     }
 
     /// Reads the replies to the last probes, and sends the next probes if they are due.
