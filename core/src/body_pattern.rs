@@ -88,7 +88,11 @@ fn size(expression: &Hir) -> u64 {
             let choices = u64::from(copies - it.min) * (STATE_SIZE + BRANCH_SIZE);
             size(&it.sub).saturating_mul(copies.into()).saturating_add(choices)
         }
-        other => other.subs().iter().map(size).fold(0, u64::saturating_add).max(STATE_SIZE),
+        HirKind::Concat(all) | HirKind::Alternation(all) => {
+            all.iter().map(size).fold(0, u64::saturating_add)
+        }
+        HirKind::Capture(it) => size(&it.sub),
+        HirKind::Empty | HirKind::Class(_) | HirKind::Look(_) => STATE_SIZE,
     }
 }
 
@@ -99,7 +103,14 @@ fn depth(expression: &Ast) -> usize {
         Ast::Alternation(it) => 1 + deepest(&it.asts),
         Ast::Repetition(it) => 1 + depth(&it.ast),
         Ast::Group(it) => usize::from(it.is_capturing()) + depth(&it.ast),
-        _ => 0,
+        Ast::Empty(_)
+        | Ast::Flags(_)
+        | Ast::Literal(_)
+        | Ast::Dot(_)
+        | Ast::Assertion(_)
+        | Ast::ClassUnicode(_)
+        | Ast::ClassPerl(_)
+        | Ast::ClassBracketed(_) => 0,
     }
 }
 
@@ -317,7 +328,11 @@ mod tests {
             (nested(50), nested(51)),
         ] {
             let verdicts = |it: &str| [validate(it).is_ok(), regex_lite::Regex::new(it).is_ok()];
-            assert_eq!([verdicts(&largest), verdicts(&too_large)], [[true; 2], [false; 2]], "{largest}");
+            assert_eq!(
+                [verdicts(&largest), verdicts(&too_large)],
+                [[true; 2], [false; 2]],
+                "{largest}"
+            );
         }
     }
 }

@@ -85,8 +85,9 @@ impl Landmarks {
     fn of(fleet: &FleetHandle) -> Self {
         let state = fleet.serving.state();
         let reported = state.events().reported_state();
-        let sets = [&SetName::DEFAULT].into_iter().chain(reported.set_holders.keys());
-        let holders = sets.map(|set| reported.current_holder(set).map(str::to_owned)).collect();
+        let holder = |set: &SetName| reported.current_holder(set).map(str::to_owned);
+        let named = reported.set_holders.keys().map(holder);
+        let holders = named.chain([holder(&SetName::DEFAULT)]).collect();
         Self { revision: state.revision(), leader: fleet.raft.status.borrow().leader, holders }
     }
 }

@@ -99,15 +99,18 @@ impl Clients<'_> {
             command
         };
         let mut login = curl(&["--cookie-jar", "cookies", "--data-binary", token], "login");
-        let login = ctl.namespace.run_inside(|| login.output()).expect("curl is installed");
+        let login = ctl
+            .namespace
+            .run_inside(|| login.output())
+            .map_err(|error| format!("cannot run curl: {error}"))?;
         if !login.status.success() {
             return Err("the login failed".to_owned());
         }
         let file = ctl.directory.join("stream");
         let _absent = std::fs::remove_file(&file);
         let mut stream = curl(&["--no-buffer", "--cookie", "cookies"], "stream");
-        let _browser =
-            Process::start(&ctl.namespace, "curl", &mut stream, &file).expect("curl is installed");
+        let _browser = Process::start(&ctl.namespace, "curl", &mut stream, &file)
+            .map_err(|error| format!("cannot run curl: {error}"))?;
         let has_update = || std::fs::read_to_string(&file).ok().filter(|it| it.contains("data:"));
         let (_, update) = self.meter.measure(|| poll_until(TIMEOUT, has_update));
         update.ok_or("the stream has no update")?;

@@ -18,7 +18,15 @@ const SILENCE: Duration = Duration::from_secs(9);
 /// Creates the operator `ada`, and returns her login link.
 fn create_login_link(cluster: &Cluster) -> String {
     let (root, pem) = (cluster.ctl(A), cluster.lab.directory(A).join("ada"));
-    let create = ["operator", "create", "ada", "--role", "viewer", "--pem", pem.to_str().unwrap()];
+    let create = [
+        "operator",
+        "create",
+        "ada",
+        "--role",
+        "viewer",
+        "--pem",
+        pem.to_str().expect("the path is UTF-8"),
+    ];
     let _created = root.run(&create).expect_success();
     let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|name| pem.join(name));
     let ada = Lvsctl {
@@ -33,7 +41,7 @@ fn create_login_link(cluster: &Cluster) -> String {
 fn assert_says_only(browser: &Browser, title: &str) {
     assert!(browser.text_of("#word").starts_with(title), "{}", browser.text());
     let tab_title = browser.run_script("return document.title");
-    assert!(tab_title.as_str().unwrap().contains(title), "{tab_title}");
+    assert!(tab_title.as_str().is_some_and(|it| it.contains(title)), "{tab_title}");
     assert_eq!(browser.healthy_elements(), [""; 0]);
 }
 

@@ -122,7 +122,7 @@ fn omit_invalid_settings(
             ("headers[0].value", Some(page)) => page.headers.clear(),
             // The default path or query could fail on every server.
             ("path" | "name" | "payload" | "reply", _) => {
-                (check, result) = (port_check(check), "only tests the port")
+                (check, result) = (port_check(check), "only tests the port");
             }
             _ => {
                 outcomes.mark_invalid(statement_id, format!("skipped: `{key}`: {fault}"));
