@@ -294,9 +294,13 @@ mod tests {
     fn patterns_are_valid_and_match_as_in_regex_lite() {
         let pattern = prop::collection::vec(select(PATTERN_PARTS), 1..6).prop_map(|it| it.concat());
         let page = prop::collection::vec(select(PAGE_PARTS), 0..4).prop_map(|it| it.concat());
+        let repeated_flag = regex_lite::Regex::new(r"\(\?[-a-zA-Z]+\)(\s|#.*)*[*+?{]").unwrap();
         let config = ProptestConfig::with_cases(4000);
         proptest!(config, |(pattern in pattern, pages in prop::collection::vec(page, 20))| {
             let (own, reference) = (BodyPattern::new(&pattern), regex_lite::Regex::new(&pattern));
+            // regex-lite applies a repetition after a flag to what precedes the flag.
+            let is_repeated_flag = repeated_flag.is_match(&pattern);
+            prop_assume!(!is_repeated_flag);
             prop_assert_eq!(own.is_ok(), reference.is_ok(), "{:?}", own.err());
             if let (Ok(own), Ok(reference)) = (own, reference) {
                 for page in pages {
