@@ -1,6 +1,8 @@
 //! A removed real server drains, and a restore keeps drains and overrides.
 
-use lvsmesh_tests::Fleet;
+use std::time::Duration;
+
+use lvsmesh_tests::{Fleet, eventually};
 use lvsmesh_tests::ctl::CtlOutput;
 use lvsmesh_tests::document::Document;
 
@@ -54,7 +56,9 @@ fn restore_keeps_drains_and_overrides_in_an_empty_fleet_and_otherwise_lists_them
     std::fs::write(&file, snapshot).expect("the lab's directory is writable");
     let _restored =
         run(&new, &format!("snapshot restore {} --yes", file.display())).expect_success();
-    new.wait_until_converged();
-    let status = run(&new, "status").out;
-    assert!(status.contains("corrupt") && status.contains("weight 7"), "{status}");
+    // Without IPVS, the directors never converge.
+    eventually("the status has the drain and the override", Duration::from_secs(20), || {
+        let status = run(&new, "status").out;
+        (status.contains("corrupt") && status.contains("weight 7")).then_some(())
+    });
 }
