@@ -14,7 +14,7 @@ jobs:
 
   audit:
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
       - run: deploy/release audit
@@ -25,7 +25,7 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # mmdebstrap and podman mount file systems.
       options: --privileged
     steps:

@@ -12,7 +12,7 @@ permissions:
 
 env:
   # Fixed, because a newer clippy has new warnings. Raise it with rust-version in Cargo.toml.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
   PROPTEST_RNG_SEED: 1
 
 jobs:

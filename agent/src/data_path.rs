@@ -94,7 +94,7 @@ impl DataPath {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut next_round_at: Option<Instant> = None;
-        for tick in 0_u64.. {
+        for tick in 0..=u64::MAX {
             let tick_at = ticks.tick().await;
             let mut monitor_state = self.monitor_state.lock().await;
             self.update_listeners(&mut monitor_state);

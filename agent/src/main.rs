@@ -161,8 +161,7 @@ fn check_in_fleet(config: &Path, or_joining: bool) -> Result<(), Failure> {
 
 /// Runs `doctor` and prints the findings as JSON. Sets up no logging, because all problems appear in the findings.
 fn run_doctor(config: &Path, options: &MachineOptions) -> Result<(), Failure> {
-    // Fails only if a provider is already installed.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    lvsmesh_common::tls::install_crypto_provider();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -196,8 +195,7 @@ fn run_in_runtime(mut command: Command) -> Result<(), Failure> {
         return Ok(());
     };
     let insecure = common.insecure;
-    // Fails only if a provider is already installed.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    lvsmesh_common::tls::install_crypto_provider();
     if matches!(command, Command::Run { .. }) {
         // Use a temporary logger, because the configured one needs the node's name.
         let log = tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).finish();

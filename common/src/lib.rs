@@ -6,4 +6,5 @@ pub mod otlp;
 pub mod scripts;
 pub mod shell;
 pub mod text;
+pub mod tls;
 pub mod tree;

@@ -72,7 +72,6 @@ pub fn usage() -> clap::Command {
 }
 
 /// Runs `lvsctl` with the process's arguments.
-#[must_use]
 pub fn main() -> ExitCode {
     if let Some(exit_code) = completion::handle_completion_request(Args::command) {
         return exit_code;

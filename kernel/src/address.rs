@@ -20,6 +20,7 @@ use netlink_packet_route::address::{
     AddressAttribute, AddressHeaderFlags, AddressMessage, AddressProtocol, AddressScope,
 };
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage, State};
+use rtnetlink::proto::NetlinkProtoError;
 use rtnetlink::{AddressMessageBuilder, Handle};
 use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -28,9 +29,6 @@ use tokio::time::timeout;
 use crate::error::{Errno, KernelError};
 use crate::interface::prefixed_vips::{as_prefixed_vip, reported_prefix_len};
 use crate::{PROTOCOL_MARK, TIMEOUT};
-
-/// <linux/netlink.h>: the set changed during the dump, so the dump may lack entries.
-const NLM_F_DUMP_INTR: u16 = 0x10;
 
 /// Maximum number of attempts at a dump that keeps being interrupted.
 const MAX_DUMP_ATTEMPTS: u32 = 8;
@@ -69,7 +67,7 @@ impl Link {
 #[derive(Debug)]
 pub struct Addresses {
     handle: Handle,
-    connection_task: JoinHandle<()>,
+    connection_task: JoinHandle<Result<(), NetlinkProtoError>>,
     /// Socket for ioctls in the connection's network namespace.
     ioctl_socket: UnixDatagram,
     /// Blocking socket for link dumps, which the connection would queue whole.
@@ -89,15 +87,13 @@ impl Addresses {
     ///
     /// If the process has no file descriptors left.
     pub fn open() -> Result<Self, KernelError> {
-        let (mut connection, handle, _) = rtnetlink::new_connection()
+        let (connection, handle, _) = rtnetlink::new_connection()
             .map_err(|error| KernelError::from_io("open", "a route netlink socket", &error))?;
-        let link_socket = netlink_sys::Socket::new(netlink_sys::protocols::NETLINK_ROUTE)
+        let link_socket = netlink_sys::Socket::new(libc::NETLINK_ROUTE)
             .map_err(|error| KernelError::from_io("open", "a route netlink socket", &error))?;
         let link_socket = Arc::new(Mutex::new(link_socket));
         // Makes the kernel apply the filters of a dump request. Before Linux 4.20 it returns everything.
-        let _filters = netlink_sys::AsyncSocket::socket_mut(connection.socket_mut())
-            .set_netlink_get_strict_chk(true)
-            .is_ok();
+        let _filters = connection.set_netlink_strict_chk(true).is_ok();
         let ioctl_socket = UnixDatagram::unbound()
             .map_err(|error| KernelError::from_io("open", "a Unix socket", &error))?;
         Ok(Self { handle, connection_task: tokio::spawn(connection), ioctl_socket, link_socket })
@@ -174,7 +170,7 @@ impl Addresses {
             message.header.scope = AddressScope::Host;
         }
         if address.is_ipv6() {
-            message.header.flags |= AddressHeaderFlags::Nodad;
+            message.header.flags |= AddressHeaderFlags::NoDad;
         }
         let mark = AddressProtocol::from(PROTOCOL_MARK);
         message.attributes.push(AddressAttribute::Protocol(mark));
@@ -225,11 +221,12 @@ impl Addresses {
         };
         Ok(match address {
             IpAddr::V4(address) => {
-                AddressMessageBuilder::<Ipv4Addr>::new().index(index).address(address, 32).build()
+                AddressMessageBuilder::<Ipv4Addr>::new().ifindex(index).address(address, 32).build()
             }
-            IpAddr::V6(address) => {
-                AddressMessageBuilder::<Ipv6Addr>::new().index(index).address(address, 128).build()
-            }
+            IpAddr::V6(address) => AddressMessageBuilder::<Ipv6Addr>::new()
+                .ifindex(index)
+                .address(address, 128)
+                .build(),
         })
     }
 
@@ -288,23 +285,11 @@ impl Addresses {
         request: RouteNetlinkMessage,
     ) -> Result<Vec<RouteNetlinkMessage>, KernelError> {
         for _ in 0..MAX_DUMP_ATTEMPTS {
-            let responses = self
-                .request(operation, object, request.clone(), NLM_F_REQUEST | NLM_F_DUMP)
-                .await?;
-            let interrupted =
-                responses.iter().any(|response| response.header.flags & NLM_F_DUMP_INTR != 0);
-            if interrupted {
-                continue;
+            let flags = NLM_F_REQUEST | NLM_F_DUMP;
+            if let Some(responses) = self.request(operation, object, request.clone(), flags).await?
+            {
+                return Ok(responses);
             }
-            return Ok(responses
-                .into_iter()
-                .filter_map(|response| {
-                    let NetlinkPayload::InnerMessage(message) = response.payload else {
-                        return None;
-                    };
-                    Some(message)
-                })
-                .collect());
         }
         Err(KernelError::Unsteady { operation, object: object.into(), attempts: MAX_DUMP_ATTEMPTS })
     }
@@ -317,11 +302,7 @@ impl Addresses {
         request: RouteNetlinkMessage,
     ) -> Result<Vec<RouteNetlinkMessage>, KernelError> {
         let responses = self.request(operation, object, request, NLM_F_REQUEST | NLM_F_ACK).await?;
-        let into_inner_message = |response: NetlinkMessage<_>| {
-            let NetlinkPayload::InnerMessage(message) = response.payload else { return None };
-            Some(message)
-        };
-        Ok(responses.into_iter().filter_map(into_inner_message).collect())
+        Ok(responses.unwrap_or_default())
     }
 
     /// Sends a request and waits for the kernel's ACK or error.
@@ -335,47 +316,46 @@ impl Addresses {
         self.request(operation, object, request, flags).await.map(|_| ())
     }
 
+    /// Returns `None` for a dump that a concurrent change has interrupted.
     async fn request(
         &self,
         operation: &'static str,
         object: &str,
         request: RouteNetlinkMessage,
         flags: u16,
-    ) -> Result<Vec<NetlinkMessage<RouteNetlinkMessage>>, KernelError> {
+    ) -> Result<Option<Vec<RouteNetlinkMessage>>, KernelError> {
         let mut message = NetlinkMessage::from(request);
         message.header.flags = flags;
-        let closed_error = || KernelError::Malformed {
+        let failure = |error: rtnetlink::Error| KernelError::Malformed {
             operation,
             object: object.into(),
-            detail: "the netlink connection was closed".into(),
+            detail: error.to_string(),
         };
-        let stream = self.handle.clone().request(message).map_err(|_| closed_error())?;
+        let stream = self.handle.request(message).map_err(failure)?;
         let Ok(responses) = timeout(TIMEOUT, stream.collect::<Vec<_>>()).await else {
             return Err(KernelError::TimedOut { operation, object: object.into(), after: TIMEOUT });
         };
-        for response in &responses {
-            let errno = match &response.payload {
-                NetlinkPayload::Error(error) => {
-                    error.code.map(|code| Errno::from_raw(-code.get()))
+        let mut messages = Vec::new();
+        for response in responses {
+            match response.map(|it| it.payload) {
+                Ok(NetlinkPayload::InnerMessage(message)) => messages.push(message),
+                Ok(NetlinkPayload::Error(error)) | Err(rtnetlink::Error::NetlinkError(error)) => {
+                    return Err(KernelError::refused(
+                        operation,
+                        object,
+                        Errno::from_raw(-error.code),
+                    ));
                 }
-                NetlinkPayload::Overrun(_) => Some(Errno::ENOBUFS),
-                // A dump that fails midway reports the error in `NLMSG_DONE`.
-                NetlinkPayload::Done(done) if done.code < 0 => Some(Errno::from_raw(-done.code)),
-                NetlinkPayload::Done(_)
-                | NetlinkPayload::Noop
-                | NetlinkPayload::InnerMessage(_)
-                // The enum is non-exhaustive. Future variants do not count as errors.
-                | _ => None,
-            };
-            if let Some(errno) = errno {
-                return Err(KernelError::refused(operation, object, errno));
+                Err(rtnetlink::Error::IncompleteDump) => return Ok(None),
+                // One object of an unknown kind must not hide the others.
+                Ok(_)
+                | Err(rtnetlink::Error::NetlinkProtoError(NetlinkProtoError::MalformedMessage {
+                    ..
+                })) => {}
+                Err(error) => return Err(failure(error)),
             }
         }
-        // Every request gets at least an ACK or `NLMSG_DONE`, but netlink-proto does not pass on `NLMSG_DONE`.
-        if responses.is_empty() && flags & NLM_F_ACK != 0 && self.connection_task.is_finished() {
-            return Err(closed_error());
-        }
-        Ok(responses)
+        Ok(Some(messages))
     }
 }
 
@@ -421,7 +401,7 @@ fn parse_link(message: &LinkMessage) -> Option<Link> {
         up: message.header.flags.contains(LinkFlags::Up),
         carrier: message.header.flags.contains(LinkFlags::LowerUp),
         operational,
-        answers: !message.header.flags.intersects(LinkFlags::Loopback | LinkFlags::Noarp),
+        answers: !message.header.flags.intersects(LinkFlags::Loopback | LinkFlags::NoArp),
         mtu,
     })
 }

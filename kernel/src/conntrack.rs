@@ -4,9 +4,9 @@ pub(crate) mod flows;
 
 use std::fs::read_to_string;
 
+use libc::NETLINK_NETFILTER;
 use netlink_packet_core::NLM_F_DUMP;
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use crate::nfnetlink::{FAMILY_HEADER_LEN, attribute, exchange};
 

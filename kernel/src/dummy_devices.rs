@@ -15,7 +15,7 @@ use lvsmesh_core::kernel_diff::Sysctl;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::{
-    AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo,
+    AddressAttribute, AddressCacheInfo, AddressHeaderFlags, AddressMessage,
 };
 use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, State};
 use rtnetlink::AddressMessageBuilder;
@@ -259,21 +259,21 @@ impl Device {
         address: IpAddr,
         is_frr_10_layout: bool,
     ) -> Result<(), KernelError> {
-        let mut lifetimes = CacheInfo::default();
+        let mut lifetimes = AddressCacheInfo::default();
         (lifetimes.ifa_valid, lifetimes.ifa_preferred) = (self.lifetime_secs, self.lifetime_secs);
         let mut message = match address {
             IpAddr::V4(address) => {
-                AddressMessageBuilder::<Ipv4Addr>::new().index(index).address(address, 32).build()
+                AddressMessageBuilder::<Ipv4Addr>::new().ifindex(index).address(address, 32).build()
             }
             IpAddr::V6(address) => {
                 // Deprecated, so that this machine's own connections do not use it as their source (RFC 6724 §5, rule
                 // 3).
                 lifetimes.ifa_preferred = 0;
                 let mut message = AddressMessageBuilder::<Ipv6Addr>::new()
-                    .index(index)
+                    .ifindex(index)
                     .address(address, 128)
                     .build();
-                message.header.flags |= AddressHeaderFlags::Nodad;
+                message.header.flags |= AddressHeaderFlags::NoDad;
                 message
             }
         };

@@ -14,15 +14,15 @@ use std::io;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use libc::NETLINK_ROUTE;
 use netlink_packet_core::{
-    NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
+    Emitable as _, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
 };
 use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::net::if_::{if_indextoname, if_nametoindex};
 
 /// The kernel fills a dump's datagrams up to the reader's buffer, or 32 KiB. A link that fits in none ends the dump.
@@ -60,7 +60,7 @@ pub fn look_up(name: &str) -> io::Result<Interface> {
 
 fn list_addresses(socket: &Socket, index: u32) -> io::Result<Vec<AddressMessage>> {
     // Before Linux 4.20 the kernel ignores the index and lists all addresses.
-    let _filters = socket.set_netlink_get_strict_chk(true).is_ok();
+    let _filters = socket.set_netlink_strict_chk(true).is_ok();
     let mut request = AddressMessage::default();
     request.header.index = index;
     let messages = send_request(socket, RouteNetlinkMessage::GetAddress(request), NLM_F_DUMP)?;
@@ -117,14 +117,18 @@ fn query_route(socket: &Socket, request: RouteMessage) -> Option<RouteMessage> {
 
 fn gateway_of(attributes: &[RouteAttribute]) -> Option<IpAddr> {
     attributes.iter().find_map(|attribute| {
-        if let RouteAttribute::Gateway(RouteAddress::Inet(hop)) = attribute {
-            Some((*hop).into())
-        } else if let RouteAttribute::Gateway(RouteAddress::Inet6(hop)) = attribute {
-            Some((*hop).into())
-        } else {
-            None
-        }
+        if let RouteAttribute::Gateway(hop) = attribute { ip_address_of(hop) } else { None }
     })
+}
+
+fn ip_address_of(address: &RouteAddress) -> Option<IpAddr> {
+    if let RouteAddress::Inet(address) = *address {
+        Some(address.into())
+    } else if let RouteAddress::Inet6(address) = *address {
+        Some(address.into())
+    } else {
+        None
+    }
 }
 
 /// Returns each interface's count of received packets, without waiting for the kernel's RTNL lock.
@@ -197,16 +201,14 @@ fn exchange<T>(
 ) -> io::Result<Responses<T>> {
     let mut request = NetlinkMessage::from(request);
     request.header.flags = NLM_F_REQUEST | dump_flag;
-    request.finalize();
-    let mut bytes = vec![0; request.buffer_len()];
-    request.serialize(&mut bytes);
+    let mut bytes = Vec::new();
+    request.emit(&mut bytes).map_err(io::Error::other)?;
     socket.send(&bytes, 0)?;
     let mut responses = Responses { items: Vec::new(), is_interrupted: false };
-    let mut datagram = Vec::with_capacity(MAX_DATAGRAM_LEN);
+    let mut datagram = vec![0; MAX_DATAGRAM_LEN];
     loop {
-        datagram.clear();
-        socket.recv(&mut datagram, 0)?;
-        let mut rest = datagram.as_slice();
+        let received = socket.recv(&mut datagram, 0)?;
+        let mut rest = &datagram[..received];
         while let Some(length) = rest.first_chunk().map(|it| u32::from_ne_bytes(*it) as usize) {
             let parsed = NetlinkMessage::deserialize(rest);
             rest = rest.get(length.max(1).next_multiple_of(4)..).unwrap_or_default();
@@ -221,9 +223,9 @@ fn exchange<T>(
                 return Err(error.to_io());
             }
             if let NetlinkPayload::Done(done) = &message.payload
-                && done.code < 0
+                && let Some(code @ ..0) = done.code
             {
-                return Err(io::Error::from_raw_os_error(-done.code));
+                return Err(io::Error::from_raw_os_error(-code));
             }
             let NetlinkPayload::InnerMessage(response) = message.payload else {
                 return Ok(responses);

@@ -50,7 +50,7 @@ impl Device {
         let name = self.name();
         let object = format!("macvlan device {name}");
         let mut link = link_message(&name);
-        (link.header.flags, link.header.change_mask) = (LinkFlags::Noarp, LinkFlags::Noarp);
+        (link.header.flags, link.header.change_mask) = (LinkFlags::NoArp, LinkFlags::NoArp);
         // In `private` mode the parent would not receive another holder's frames.
         let mode = InfoData::MacVlan(vec![InfoMacVlan::Mode(MacVlanMode::Bridge)]);
         link.attributes.extend([
@@ -68,7 +68,7 @@ impl Device {
         let mut qdisc = TcMessage::with_index(index.cast_signed());
         qdisc.header.parent = TcHandle::ROOT;
         qdisc.attributes.push(TcAttribute::Kind("blackhole".to_owned()));
-        let request = RouteNetlinkMessage::NewQueueDiscipline(qdisc);
+        let request = RouteNetlinkMessage::NewQdisc(qdisc);
         ignore_eexist(kernel.request_with_ack("mute", &object, request, CREATE_FLAGS).await)?;
         self.configure()?;
         ignore_eexist(kernel.add(&name, DUMMY).await)

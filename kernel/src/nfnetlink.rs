@@ -2,11 +2,11 @@
 
 use std::io;
 
-use netlink_packet_core::{NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer, NlasIterator};
+use libc::{NLMSG_DONE, NLMSG_ERROR};
+use netlink_packet_core::{NLM_F_REQUEST, NetlinkBuffer, NlasIterator};
 use netlink_sys::Socket;
 
 const NETLINK_HEADER_LEN: usize = 16;
-const ATTRIBUTE_HEADER_LEN: usize = 4;
 /// Size of `nfgenmsg`, which starts each payload.
 pub(crate) const FAMILY_HEADER_LEN: usize = 4;
 
@@ -29,8 +29,8 @@ pub(crate) fn exchange(
         let (datagram, _) = socket.recv_from_full()?;
         let mut rest = datagram.as_slice();
         while !rest.is_empty() {
-            let message = NetlinkBuffer::new_checked(rest).map_err(io::Error::other)?;
-            if [NLMSG_DONE, NLMSG_ERROR].contains(&message.message_type()) {
+            let message = NetlinkBuffer::new(rest).map_err(io::Error::other)?;
+            if [NLMSG_DONE, NLMSG_ERROR].contains(&message.message_type().into()) {
                 let code = message.payload().first_chunk().map_or(0, |it| i32::from_ne_bytes(*it));
                 return if code < 0 { Err(io::Error::from_raw_os_error(-code)) } else { Ok(()) };
             }
@@ -42,7 +42,5 @@ pub(crate) fn exchange(
 
 /// Returns the value of the first attribute of this kind.
 pub(crate) fn attribute(attributes: &[u8], kind: u16) -> Option<&[u8]> {
-    let found = NlasIterator::new(attributes).map_while(Result::ok).find(|it| it.kind() == kind)?;
-    let length = usize::from(found.length());
-    found.into_inner().get(ATTRIBUTE_HEADER_LEN..length)
+    Some(NlasIterator::new(attributes).ok()?.find(|it| it.kind_bare() == kind)?.value())
 }

@@ -141,7 +141,7 @@ fn route_message(route: &VipRoute, links: &BTreeMap<String, Link>) -> RouteMessa
     header.kind = if route.blackhole { RouteType::BlackHole } else { RouteType::Unicast };
     let direct = route.via.is_none() && !route.blackhole;
     header.scope = if direct { RouteScope::Link } else { RouteScope::Universe };
-    header.flags.set(RouteFlags::Onlink, route.onlink);
+    header.flags.set(RouteFlags::OnLink, route.onlink);
     let link = route.interface.as_ref().and_then(|name| links.get(name));
     let attributes = [
         Some(RouteAttribute::Destination(route.to.addr().into())),
@@ -165,7 +165,7 @@ fn parse_marked_route(message: &RouteMessage, links: &BTreeMap<String, Link>) ->
     };
     let mut route = VipRoute::new(to_network(None)?);
     route.blackhole = header.kind == RouteType::BlackHole;
-    route.onlink = header.flags.contains(RouteFlags::Onlink);
+    route.onlink = header.flags.contains(RouteFlags::OnLink);
     for attribute in &message.attributes {
         if let RouteAttribute::Destination(address) = attribute {
             route.to = to_network(to_ip_addr(address))?;
@@ -199,7 +199,7 @@ fn rule_message(rule: &VipRule) -> RuleMessage {
         Some(rule.from).filter(has_prefix).map(|from| RuleAttribute::Source(from.addr())),
         rule.to.filter(has_prefix).map(|to| RuleAttribute::Destination(to.addr())),
         rule.fwmark.map(RuleAttribute::FwMark),
-        rule.interface.clone().map(RuleAttribute::Iifname),
+        rule.interface.clone().map(RuleAttribute::IifName),
     ];
     message.attributes.extend(attributes.into_iter().flatten());
     message
@@ -221,7 +221,7 @@ fn parse_marked_rule(message: &RuleMessage) -> Option<VipRule> {
             rule.table = *table;
         } else if let RuleAttribute::FwMark(mark) = attribute {
             rule.fwmark = Some(*mark);
-        } else if let RuleAttribute::Iifname(name) = attribute {
+        } else if let RuleAttribute::IifName(name) = attribute {
             rule.interface = Some(name.clone());
         } else if let RuleAttribute::Protocol(protocol) = attribute {
             marked = u8::from(*protocol) == ROUTE_PROTOCOL;

@@ -273,7 +273,7 @@ mod tests {
                 IpAddr::V4(address) => address.octets().to_vec(),
                 IpAddr::V6(address) => address.octets().to_vec(),
             };
-            let words = octets.chunks_exact(4).map(|word| u32::from_ne_bytes(word.try_into().unwrap()));
+            let words = octets.as_chunks().0.iter().copied().map(u32::from_ne_bytes);
             let address_text: String = words.map(|word| format!("{word:08X}")).collect();
             let line = format!("  12: {address_text}:{port:04X} 00000000:0000 {state:02X} 00000000:00000000 00:00000000 0 0 0 9");
             prop_assert_eq!(parse_entry(&line), Some(SocketEntry { local_address: SocketAddr::new(address, port), state, inode: 9 }));

@@ -10,7 +10,7 @@ use lvsmesh_core::kernel_diff::forwarding::{
 use lvsmesh_core::model::Protocol;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST};
 use netlink_packet_route::link::{
-    GreIOFlags, InfoData, InfoGre, InfoGre6, InfoIpTunnel, InfoKind, Ip6TunnelFlags, LinkAttribute,
+    GreIoFlags, InfoData, InfoGre, InfoGre6, InfoIpTunnel, InfoKind, Ip6TunnelFlags, LinkAttribute,
     LinkFlags, LinkInfo, LinkMessage,
 };
 use netlink_packet_route::route::{
@@ -87,7 +87,7 @@ pub(crate) async fn perform_path_action(
         PathAction::RemoveRoute(route) => {
             let mut message = route_message(route);
             // Match the route regardless of its protocol and scope.
-            message.header.scope = RouteScope::NoWhere;
+            message.header.scope = RouteScope::Nowhere;
             (RouteNetlinkMessage::DelRoute(message), request_flags)
         }
     };
@@ -109,8 +109,12 @@ fn set_alias_and_up_message(name: &str) -> LinkMessage {
 }
 
 fn new_tunnel_message(tunnel: &Tunnel) -> LinkMessage {
-    let gre_flags = if tunnel.checksum { GreIOFlags::Checksum } else { GreIOFlags::empty() };
+    let gre_flags = if tunnel.checksum { GreIoFlags::Checksum } else { GreIoFlags::empty() };
     let local = tunnel.local;
+    let local_attribute = match local {
+        IpAddr::V4(local) => InfoIpTunnel::Local(local),
+        IpAddr::V6(local) => InfoIpTunnel::Local6(local),
+    };
     let (kind, data) = match (tunnel.kind, local) {
         (TunnelKind::Gre, IpAddr::V4(local)) => (
             InfoKind::GreTun,
@@ -126,17 +130,15 @@ fn new_tunnel_message(tunnel: &Tunnel) -> LinkMessage {
         (TunnelKind::Ip6tnl, _) => (
             InfoKind::Ip6Tnl,
             InfoData::IpTunnel(vec![
-                InfoIpTunnel::Local(local),
+                local_attribute,
                 InfoIpTunnel::Protocol(IpProtocol::from(0)),
                 InfoIpTunnel::Ipv6Flags(Ip6TunnelFlags::AllowLocalRemote),
             ]),
         ),
-        (TunnelKind::Sit, _) => {
-            (InfoKind::SitTun, InfoData::IpTunnel(vec![InfoIpTunnel::Local(local)]))
-        }
+        (TunnelKind::Sit, _) => (InfoKind::SitTun, InfoData::IpTunnel(vec![local_attribute])),
         // The planner never gives a GRE device an address of the other IP version. The kernel would reject it.
         (TunnelKind::Ipip | TunnelKind::Gre | TunnelKind::Ip6gre, _) => {
-            (InfoKind::IpIp, InfoData::IpTunnel(vec![InfoIpTunnel::Local(local)]))
+            (InfoKind::IpIp, InfoData::IpTunnel(vec![local_attribute]))
         }
     };
     let mut message = link_message(&tunnel.name());
@@ -206,11 +208,15 @@ struct TunnelSettings {
 impl TunnelSettings {
     fn read_ip_attribute(&mut self, attribute: &InfoIpTunnel) {
         if let InfoIpTunnel::Local(local) = attribute {
-            self.local_address = Some(*local);
+            self.local_address = Some((*local).into());
+        } else if let InfoIpTunnel::Local6(local) = attribute {
+            self.local_address = Some((*local).into());
+        } else if let InfoIpTunnel::Remote6(remote) = attribute {
+            self.has_only_supported_settings &= remote.is_unspecified();
         } else if let InfoIpTunnel::Remote(remote) = attribute {
             self.has_only_supported_settings &= remote.is_unspecified();
         } else if let InfoIpTunnel::Protocol(protocol) = attribute {
-            self.protocol = Some(u8::from(*protocol));
+            self.protocol = u8::try_from(*protocol).ok();
         } else if let InfoIpTunnel::Ipv6Flags(flags) = attribute {
             self.has_only_supported_settings &= flags.contains(Ip6TunnelFlags::AllowLocalRemote);
         } else if let InfoIpTunnel::Link(link) = attribute {
@@ -248,9 +254,9 @@ impl TunnelSettings {
         }
     }
 
-    fn read_gre_flags(&mut self, flags: GreIOFlags) {
-        self.checksum = flags.contains(GreIOFlags::Checksum);
-        self.has_only_supported_settings &= !flags.intersects(GreIOFlags::Key | GreIOFlags::Seq);
+    fn read_gre_flags(&mut self, flags: GreIoFlags) {
+        self.checksum = flags.contains(GreIoFlags::Checksum);
+        self.has_only_supported_settings &= !flags.intersects(GreIoFlags::Key | GreIoFlags::Seq);
     }
 }
 
@@ -268,7 +274,7 @@ fn rule_message(rule: &Rule) -> RuleMessage {
         RuleAttribute::Priority(PRIORITY),
         RuleAttribute::Table(rule.table),
         RuleAttribute::IpProtocol(IpProtocol::from(rule.protocol.number())),
-        RuleAttribute::SourcePortRange(RulePortRange { start: rule.first, end: rule.last }),
+        RuleAttribute::SourcePortRange(RulePortRange::new(rule.first, rule.last)),
     ];
     message
 }
@@ -308,7 +314,7 @@ fn parse_rule(message: &RuleMessage) -> Option<(Rule, bool)> {
         } else if let RuleAttribute::Table(table) = attribute {
             rule.table = *table;
         } else if let RuleAttribute::IpProtocol(number) = attribute {
-            let number = u8::from(*number);
+            let number = u8::try_from(*number).ok()?;
             rule.protocol = Protocol::ALL.into_iter().find(|known| known.number() == number)?;
             has_protocol = true;
         } else if let RuleAttribute::SourcePortRange(range) = attribute {
@@ -337,8 +343,8 @@ fn is_foreign_selector(attribute: &RuleAttribute) -> bool {
         attribute,
         RuleAttribute::Destination(_)
             | RuleAttribute::DestinationPortRange(_)
-            | RuleAttribute::Iifname(_)
-            | RuleAttribute::Oifname(_)
+            | RuleAttribute::IifName(_)
+            | RuleAttribute::OifName(_)
             | RuleAttribute::FwMark(_)
             | RuleAttribute::UidRange(_)
     )
@@ -346,12 +352,9 @@ fn is_foreign_selector(attribute: &RuleAttribute) -> bool {
 
 fn route_message(route: &Route) -> RouteMessage {
     let mut message = RouteMessage::default();
-    message.header = RouteHeader {
-        address_family: address_family(route.gateway.is_ipv6()),
-        table: RouteHeader::RT_TABLE_UNSPEC,
-        kind: RouteType::Unicast,
-        ..RouteHeader::default()
-    };
+    message.header.address_family = address_family(route.gateway.is_ipv6());
+    message.header.table = RouteHeader::RT_TABLE_UNSPEC;
+    message.header.kind = RouteType::Unicast;
     message.attributes = vec![
         RouteAttribute::Gateway(RouteAddress::from(route.gateway)),
         RouteAttribute::Table(route.table),

@@ -380,7 +380,7 @@ mod tests {
     #[test]
     fn ipv6_claim_skips_dad_and_has_zero_preferred_lifetime() {
         let message = decoded_claim(V6, Duration::from_secs(2));
-        let flags = AddressFlags::Nodad | AddressFlags::Noprefixroute;
+        let flags = AddressFlags::NoDad | AddressFlags::NoPrefixRoute;
         assert!(message.attributes.contains(&AddressAttribute::Flags(flags)), "{message:?}");
         assert_eq!(lifetimes(&message), (0, 2));
     }

@@ -7,8 +7,6 @@
 //!
 //! Each command is timed from start to exit. *Written* is what the first director's agent wrote to disk in that time.
 //! *Seen* is the number of new revisions that `status --watch` reported.
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use std::fmt::Write as _;
 use std::io::{BufRead as _, BufReader};
 use std::net::{IpAddr, Ipv4Addr};

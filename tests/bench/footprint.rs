@@ -9,8 +9,6 @@
 //! memory counts the binary's pages once per process. The proportional set size (PSS) counts them once per machine,
 //! because each machine runs its own copy of the binary. Anonymous memory cannot be shared or dropped.
 
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 use std::time::Duration;

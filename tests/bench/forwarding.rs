@@ -8,8 +8,6 @@
 //! One thread is client and server. Packets cross veth pairs inside its system calls, so its CPU time covers the whole
 //! path. Short batches alternate between a fleet and two keepalived directors, whose ratio shows the error.
 
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use std::io::{self, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;

@@ -9,8 +9,6 @@
 //! an empty tc hook. The differences within a round are the costs of forwarding and of the filter. IPVS adds to the
 //! cost of forwarding, but not to that of the filter.
 
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Instant;
 

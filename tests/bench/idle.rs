@@ -11,8 +11,6 @@
 //!
 //! The fleet has default timing. keepalived runs at the same time, with an advert interval that gives about the same
 //! failover time. So does a second fleet, if `LVSMESH_BASELINE` names the directory of another `lvs-agent`.
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;

@@ -9,8 +9,6 @@
 //!
 //! It installs the newest package in `target/debian`. A client sends 50 requests a second to each VIP, and to the
 //! machine's own address. Gaps of less than 0.1 s are not counted.
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use clap::Parser;
 use lvsmesh_tests::document::{LVS_1, LVS_2};
 use lvsmesh_tests::managers::{

@@ -10,8 +10,6 @@
 //!
 //! The holder is cut off and killed. *Failover* is the time until the switch has seen the successor announce every
 //! address. *Leases lost* counts those that expired on a live director, from the first claim to the end.
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};

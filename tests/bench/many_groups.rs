@@ -16,8 +16,6 @@
 //!
 //! With `--growth`, all fleets and keepalived pairs run at once, with one group and with many, and advertise each group
 //! once a second.
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -4,8 +4,6 @@
 //! LVSMESH_PROGRAMS=target/release target/debug/probes    # as root, with IPVS
 //! ```
 
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::time::Duration;
 

@@ -104,7 +104,6 @@ fn summarize(mut rounds: Vec<Duration>) -> String {
     format!("{median:.2} s ({least:.2} to {most:.2})")
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark reports")]
 fn main() {
     let Options { rounds, real_servers } = Options::parse();
     let (faults, columns): (&[Fault], &[_]) = match real_servers {

@@ -7,8 +7,6 @@
 //! The fleet has 100 pools of 100 real servers, of which one in each pool is down. The log is filled by 100 small pools
 //! whose source keeps replacing one of their servers. All pools have `new_servers: down`.
 
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::time::Duration;

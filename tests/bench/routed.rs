@@ -9,8 +9,6 @@
 //! fails and returns with an empty kernel. A keepalived director announces its route as soon as its IPVS table is
 //! programmed. The figures are cumulative.
 
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

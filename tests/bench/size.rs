@@ -11,8 +11,6 @@
 //! `size --lose-half 103` instead cuts off half of the nodes without a vote at once, with the `relaxed` profile and a
 //! checked pool, and counts the elections.
 
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::{Duration, Instant};

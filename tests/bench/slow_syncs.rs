@@ -8,8 +8,6 @@
 //! answers a client. If `LVSMESH_BASELINE` names the directory of another `lvs-agent`, the two take turns.
 //!
 //! A voter's periodic test write adds a sync if it falls into the election, so the rounds are spread over its interval.
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 

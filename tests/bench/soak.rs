@@ -8,8 +8,6 @@
 //! document, and all weights in a discovery file. The history of 200 revisions and 1,000 events is full after seven
 //! minutes. *Compactions* is the lowest count of the three agents. The later columns are their maximum in an interval.
 
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;

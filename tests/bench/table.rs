@@ -11,8 +11,6 @@
 //! SIGHUP for keepalived (its file is rewritten beforehand), and from the new applied state for lvsmesh. `ipvsadm` has
 //! no reload. Exits with 1 unless lvsmesh programs the table in at most half of keepalived's time, and changes a weight
 //! with one operation in at most 1 % of keepalived's reload time.
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-#![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on ends")]
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

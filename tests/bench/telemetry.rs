@@ -9,8 +9,6 @@
 //! changes per second for 20 s. *Processor* (share of one core) and *memory* (resident at the end) are totals of the
 //! three agents. The holder's agent is then killed. *Dark* is the downtime for a client that sends 1,000 datagrams per
 //! second.
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::{Duration, Instant};
 

@@ -7,8 +7,6 @@
 //! Three pairs run at once among 5,000 processes. They track one process, 500 workers, and a missing program. The first
 //! never scans `/proc`, so it costs what it would on an empty machine.
 
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use std::io;
 use std::process::Command;
 use std::time::Duration;

@@ -9,8 +9,6 @@
 //! 30 s. Those to a machine that goes down are not counted. The real servers have the weights 2 (`lvs-2`, which is
 //! also a director), 3 and 1, and the last one is the one that is removed, is drained, fails or gets weight 2.
 
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 use clap::{Parser, ValueEnum};
 use lvsmesh_tests::cluster::DIRECTORS;
 use lvsmesh_tests::year::{FleetSite, KeepalivedSite, Losses, Operation, Site};

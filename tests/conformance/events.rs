@@ -99,7 +99,7 @@ fn linux_address_and_link_events_carry_the_interface_name() {
         wait_for_event(&mut events, |event| *event == Event::Link(near.clone())).await;
 
         for name in ["near", "far"] {
-            let up = rtnetlink::LinkUnspec::new_with_index(links[name].index).up().build();
+            let up = rtnetlink::LinkUnspec::new_with_ifindex(links[name].index).up().build();
             handle.link().set(up).execute().await.unwrap();
         }
         wait_for_event(
@@ -110,7 +110,7 @@ fn linux_address_and_link_events_carry_the_interface_name() {
         let links = Addresses::open().unwrap().links().await.unwrap();
         assert!(links["near"].usable() && links["lo"].usable(), "{links:?}");
 
-        handle.link().del(near.index).execute().await.unwrap();
+        handle.link().del_ifindex(near.index).execute().await.unwrap();
         let gone = Event::LinkGone { interface: "near".into() };
         wait_for_event(&mut events, |event| *event == gone).await;
         connection.abort();

@@ -37,7 +37,7 @@ impl VethPair {
             let fd = other_end.with_descriptor(|file| file.as_raw_fd());
             let far = LinkUnspec::new_with_name("eth0").setns_by_fd(fd).build();
             handle.link().set(far).execute().await?;
-            let near = LinkUnspec::new_with_index(interface_index("near")).name("eth0").build();
+            let near = LinkUnspec::new_with_ifindex(interface_index("near")).name("eth0").build();
             handle.link().set(near).execute().await
         });
         configure_node(&local, LOCAL_ADDRESS);
@@ -151,15 +151,13 @@ fn linux_unsolicited_advertisement_updates_the_neighbour_cache() {
     add_address_with_prefix(&pair.peer, Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 2), 64);
     let old_mac = [2, 0, 0, 0, 0, 9];
     let new_mac = [2, 0, 0, 0, 0, 1];
-    run_rtnetlink(&pair.peer, "know a neighbour", async |handle| {
-        let index = interface_index("eth0");
-        handle.neighbours().add(index, VIP_V6.into()).link_layer_address(&old_mac).execute().await
-    });
-    run_rtnetlink(&pair.peer, "doubt it", async |handle| {
-        let stale = netlink_packet_route::neighbour::NeighbourState::Stale;
-        let index = interface_index("eth0");
-        let request = handle.neighbours().add(index, VIP_V6.into()).replace();
-        request.state(stale).link_layer_address(&old_mac).execute().await
+    run_rtnetlink(&pair.peer, "add a stale neighbour", async |handle| {
+        let entry = rtnetlink::NeighbourMessageBuilder::new()
+            .ifindex(interface_index("eth0"))
+            .destination(VIP_V6.into())
+            .link_layer_address(&old_mac)
+            .state(netlink_packet_route::neighbour::NeighbourState::Stale);
+        handle.neighbour().add(entry.build()).execute().await
     });
     assert_eq!(neighbour_mac(&pair.peer, VIP_V6), Some(old_mac));
     let (sender, target) = pair.local.run_inside(|| {

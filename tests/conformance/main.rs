@@ -3,7 +3,6 @@
 //! Each Linux test runs on its own thread in its own network namespace. A test's prefix states its requirements:
 //! `fake_` none, `linux_` root, and `ipvs_` root and a kernel with IPVS. The `ipvs_` tests fail without IPVS, so the
 //! runner selects them only where it is available.
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails, in its helpers too")]
 
 mod addresses;
 mod arp_ndp_sockets;

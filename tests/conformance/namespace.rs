@@ -32,7 +32,7 @@ async fn set_loopback_up() {
 
     let (connection, handle, _) = rtnetlink::new_connection().expect("a netlink socket");
     let connection = tokio::spawn(connection);
-    let up = LinkUnspec::new_with_index(LO_INDEX).up().build();
+    let up = LinkUnspec::new_with_ifindex(LO_INDEX).up().build();
     handle.link().set(up).execute().await.expect("lo comes up");
     connection.abort();
 }

@@ -117,7 +117,7 @@ pub(crate) fn write_initial_logs(disks: &[Disk], state: &State, all_joined: bool
     (meta.index, meta.term) = (FIRST_INDEX, FIRST_TERM);
     meta.set_conf_state(conf);
     for (node, disk) in disks.iter().enumerate() {
-        let initial_snapshot = Some(&snapshot).filter(|_| all_joined || node == 0);
+        let initial_snapshot = (all_joined || node == 0).then_some(&snapshot);
         MemoryStore::open(disk).install(NodeId(node as u64 + 1), initial_snapshot).unwrap();
     }
 }

@@ -274,7 +274,7 @@ fn timing_for_seed(seed: u64) -> Timing {
         ceiling: Duration::from_millis(600),
         quiet: Duration::from_millis(150),
     };
-    let adaptive = Some(limits).filter(|_| seed.is_multiple_of(3));
+    let adaptive = seed.is_multiple_of(3).then_some(limits);
     let profile = if seed % 6 == 1 { Profile::Fast } else { Profile::Default };
     Timing { adaptive, grows_under_load: seed % 6 == 2, ..profile.timing() }
 }

@@ -7,7 +7,7 @@ use futures_util::TryStreamExt as _;
 use netlink_packet_core::DefaultNla;
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::AddressAttribute;
-use netlink_packet_route::link::{LinkAttribute, LinkProtoInfoBridge};
+use netlink_packet_route::link::{InfoBridgePort, LinkAttribute};
 use netlink_packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourMessage};
 use rtnetlink::{Handle, LinkBridge, LinkUnspec, LinkVeth};
 
@@ -44,14 +44,14 @@ where
 }
 
 async fn interface_index(handle: &Handle, name: &str) -> Result<u32, rtnetlink::Error> {
-    let link = handle.link().get().match_name(name.to_owned()).execute().try_next().await?;
+    let link = handle.link().dump().match_name(name).execute().try_next().await?;
     link.map(|link| link.header.index).ok_or(rtnetlink::Error::RequestFailed)
 }
 
 /// Creates the bridge `br0` and returns its index.
 pub fn create_bridge(switch: &Namespace) -> u32 {
     run_rtnetlink(switch, "make a bridge", async |handle| {
-        handle.link().add(LinkBridge::new("br0").build()).execute().await?;
+        handle.link().add(LinkBridge::new("br0").up().build()).execute().await?;
         interface_index(&handle, "br0").await
     })
 }
@@ -63,13 +63,13 @@ pub fn connect_to_bridge(switch: &Namespace, bridge: u32, port: &str, node: Borr
         let inner = interface_index(&handle, "eth0").await?;
         handle
             .link()
-            .set(LinkUnspec::new_with_index(inner).setns_by_fd(node.as_raw_fd()).build())
+            .set(LinkUnspec::new_with_ifindex(inner).setns_by_fd(node.as_raw_fd()).build())
             .execute()
             .await?;
         let outer = interface_index(&handle, port).await?;
         handle
             .link()
-            .set(LinkUnspec::new_with_index(outer).controller(bridge).up().build())
+            .set(LinkUnspec::new_with_ifindex(outer).controller(bridge).up().build())
             .execute()
             .await?;
         Ok(outer)
@@ -81,7 +81,7 @@ pub fn add_address_with_prefix(node: &Namespace, address: impl Into<IpAddr>, pre
     let address = address.into();
     run_rtnetlink(node, "add an address", async |handle| {
         let index = interface_index(&handle, "eth0").await?;
-        handle.address().add(index, address, prefix).execute().await
+        handle.address().add_ip(index, address, prefix).execute().await
     });
 }
 
@@ -90,10 +90,10 @@ pub fn configure_node(node: &Namespace, address: Ipv4Addr) {
     run_rtnetlink(node, "configure a node's links", async |handle| {
         for name in ["lo", "eth0"] {
             let index = interface_index(&handle, name).await?;
-            handle.link().set(LinkUnspec::new_with_index(index).up().build()).execute().await?;
+            handle.link().set(LinkUnspec::new_with_ifindex(index).up().build()).execute().await?;
         }
         let index = interface_index(&handle, "eth0").await?;
-        handle.address().add(index, IpAddr::V4(address), 24).execute().await
+        handle.address().add_ip(index, IpAddr::V4(address), 24).execute().await
     });
 }
 
@@ -103,10 +103,10 @@ pub fn set_port_forwarding(switch: &Namespace, port: u32, forwards: bool) {
     // state to forwarding (`br_port_state_selection` in br_stp.c). Use RTM_SETLINK of the bridge family, because a
     // state set as link info is overwritten by the following carrier check (`br_port_carrier_check` in br_if.c).
     let state = if forwards { 3 } else { 0 };
-    let state = LinkProtoInfoBridge::Other(DefaultNla::new(IFLA_BRPORT_STATE, vec![state]));
-    let message = LinkUnspec::new_with_index(port)
+    let state = InfoBridgePort::Other(DefaultNla::new(IFLA_BRPORT_STATE, vec![state]));
+    let message = LinkUnspec::new_with_ifindex(port)
         .interface_family(AddressFamily::Bridge)
-        .append_extra_attribute(LinkAttribute::ProtoInfoBridge(vec![state]))
+        .append_attribute(LinkAttribute::ProtoInfoBridge(vec![state]))
         .build();
     run_rtnetlink(switch, "set a port's state", async |handle| {
         handle.link().set(message).execute().await
@@ -115,7 +115,7 @@ pub fn set_port_forwarding(switch: &Namespace, port: u32, forwards: bool) {
 
 /// Sets a link up or down; the other end of a veth pair loses its carrier with it.
 pub fn set_link_up(namespace: &Namespace, link: u32, up: bool) {
-    let message = LinkUnspec::new_with_index(link);
+    let message = LinkUnspec::new_with_ifindex(link);
     let message = if up { message.up() } else { message.down() };
     run_rtnetlink(namespace, "set a link up or down", async |handle| {
         handle.link().set(message.build()).execute().await
@@ -125,7 +125,7 @@ pub fn set_link_up(namespace: &Namespace, link: u32, up: bool) {
 /// Sets `eth0` administratively up or down.
 pub fn set_eth0_up(namespace: &Namespace, up: bool) {
     run_rtnetlink(namespace, "set eth0 up or down", async |handle| {
-        let message = LinkUnspec::new_with_index(interface_index(&handle, "eth0").await?);
+        let message = LinkUnspec::new_with_ifindex(interface_index(&handle, "eth0").await?);
         let message = if up { message.up() } else { message.down() };
         handle.link().set(message.build()).execute().await
     });
@@ -149,7 +149,7 @@ pub fn all_addresses(namespace: &Namespace, interface: &str) -> Vec<IpAddr> {
     run_rtnetlink(namespace, "list addresses", async |handle| {
         let index = interface_index(&handle, interface).await?;
         let messages: Vec<_> =
-            handle.address().get().set_link_index_filter(index).execute().try_collect().await?;
+            handle.address().dump().match_ifindex(index).execute().try_collect().await?;
         let local_address = |attributes: &[AddressAttribute]| {
             let mut fallback = None;
             for attribute in attributes {
@@ -170,14 +170,13 @@ pub fn all_addresses(namespace: &Namespace, interface: &str) -> Vec<IpAddr> {
 pub fn delete_address(namespace: &Namespace, interface: &str, address: Ipv4Addr) {
     run_rtnetlink(namespace, "delete an address", async |handle| {
         let index = interface_index(&handle, interface).await?;
-        let mut found = handle
-            .address()
-            .get()
-            .set_link_index_filter(index)
-            .set_address_filter(IpAddr::V4(address))
-            .execute();
-        let message = found.try_next().await?.ok_or(rtnetlink::Error::RequestFailed)?;
-        handle.address().del(message).execute().await
+        let mut all = handle.address().dump().match_ifindex(index).execute();
+        while let Some(message) = all.try_next().await? {
+            if message.attributes.contains(&AddressAttribute::Local(address.into())) {
+                return handle.address().del(message).execute().await;
+            }
+        }
+        Err(rtnetlink::Error::RequestFailed)
     });
 }
 
@@ -187,7 +186,7 @@ pub fn add_address(namespace: &Namespace, interface: &str, address: impl Into<Ip
     let prefix = if address.is_ipv4() { 32 } else { 128 };
     run_rtnetlink(namespace, "add an address", async |handle| {
         let index = interface_index(&handle, interface).await?;
-        handle.address().add(index, address, prefix).execute().await
+        handle.address().add_ip(index, address, prefix).execute().await
     });
 }
 
@@ -195,7 +194,7 @@ pub fn add_address(namespace: &Namespace, interface: &str, address: impl Into<Ip
 pub async fn flush_neighbour(handle: &Handle, address: IpAddr) -> Result<(), rtnetlink::Error> {
     for message in neighbour_entries(handle, address).await? {
         // The entry may have expired in the meantime.
-        let _gone = handle.neighbours().del(message).execute().await;
+        let _gone = handle.neighbour().del(message).execute().await;
     }
     Ok(())
 }
@@ -210,7 +209,7 @@ async fn neighbour_entries(
         IpAddr::V6(address) => (AddressFamily::Inet6, NeighbourAddress::Inet6(address)),
     };
     let mut entries: Vec<_> =
-        handle.neighbours().get().set_address_family(family).execute().try_collect().await?;
+        handle.neighbour().dump().match_family(family).execute().try_collect().await?;
     let wanted = NeighbourAttribute::Destination(destination);
     entries.retain(|message| message.attributes.contains(&wanted));
     Ok(entries)
@@ -234,14 +233,14 @@ pub fn neighbour_mac(namespace: &Namespace, address: impl Into<IpAddr>) -> Optio
 
 pub fn enable_promiscuous_mode(namespace: &Namespace, interface: &str) {
     run_rtnetlink(namespace, "listen to everything", async |handle| {
-        let link = LinkUnspec::new_with_index(interface_index(&handle, interface).await?);
+        let link = LinkUnspec::new_with_ifindex(interface_index(&handle, interface).await?);
         handle.link().set(link.promiscuous(true).build()).execute().await
     });
 }
 
 pub fn set_mac(namespace: &Namespace, interface: &str, mac: [u8; 6]) {
     run_rtnetlink(namespace, "set a hardware address", async |handle| {
-        let link = LinkUnspec::new_with_index(interface_index(&handle, interface).await?);
+        let link = LinkUnspec::new_with_ifindex(interface_index(&handle, interface).await?);
         handle.link().set(link.address(mac.to_vec()).build()).execute().await
     });
 }
@@ -249,7 +248,7 @@ pub fn set_mac(namespace: &Namespace, interface: &str, mac: [u8; 6]) {
 #[must_use]
 pub fn eth0_mac(namespace: &Namespace) -> [u8; 6] {
     run_rtnetlink(namespace, "read a hardware address", async |handle| {
-        let link = handle.link().get().match_name("eth0".to_owned()).execute().try_next().await?;
+        let link = handle.link().dump().match_name("eth0").execute().try_next().await?;
         let address = link.iter().flat_map(|link| &link.attributes).find_map(|attribute| {
             if let LinkAttribute::Address(address) = attribute {
                 <[u8; 6]>::try_from(address.as_slice()).ok()

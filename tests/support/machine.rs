@@ -192,10 +192,7 @@ fn remove_cgroup(cgroup: &Path) -> std::io::Result<()> {
 #[must_use]
 pub fn package_path() -> PathBuf {
     let agent = binary_path("lvs-agent");
-    let test_program = std::env::current_exe().expect("a running program has a file");
-    // A test is in target/PROFILE/deps, and a benchmark in target/PROFILE.
-    let target = test_program.ancestors().filter(|it| !it.ends_with("deps")).nth(2);
-    let folder = target.unwrap_or(Path::new("/")).join("debian");
+    let folder = crate::process::profile_directory().with_file_name("debian");
     let modified_at = |file: &Path| fs::metadata(file).and_then(|file| file.modified()).ok();
     let files = fs::read_dir(&folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let packages = files.filter(|file| file.extension().is_some_and(|kind| kind == "deb"));

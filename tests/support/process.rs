@@ -107,23 +107,27 @@ impl Drop for Process {
     }
 }
 
-/// Returns the path of a workspace binary, which Cargo builds next to the test programs. Panics if it was not built.
+/// Returns the directory, such as `target/debug`, in which Cargo has built the running program and the workspace's.
+pub(crate) fn profile_directory() -> PathBuf {
+    let program = std::env::current_exe().expect("a running program has a file");
+    let is_profile = |directory: &&Path| directory.join(".cargo-lock").exists();
+    let directory = program.ancestors().find(is_profile).or_else(|| program.parent());
+    directory.expect("a file is in a directory").to_owned()
+}
+
+/// Returns the path of a workspace binary. Panics if it was not built.
 #[must_use]
 pub fn binary_path(name: &str) -> PathBuf {
-    let test_binary = std::env::current_exe().expect("a running program has a file");
-    let directories = test_binary.ancestors().skip(1).take(2).map(Path::to_owned);
     let override_directory = std::env::var_os("LVSMESH_PROGRAMS").map(PathBuf::from);
-    override_directory
-        .into_iter()
-        .chain(directories)
-        .map(|directory| directory.join(name))
-        .find(|file| file.is_file())
-        .unwrap_or_else(|| {
+    let directories = override_directory.into_iter().chain([profile_directory()]);
+    directories.map(|directory| directory.join(name)).find(|file| file.is_file()).unwrap_or_else(
+        || {
             panic!(
-                "{name} is not beside {}: run `cargo build --workspace` first",
-                test_binary.display()
+                "{name} is not in {}: run `cargo build --workspace` first",
+                profile_directory().display()
             )
-        })
+        },
+    )
 }
 
 /// Returns the label and the directory of each `lvs-agent` that a benchmark compares: `lvsmesh` for this build, which

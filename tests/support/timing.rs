@@ -149,7 +149,6 @@ pub fn assert_no_faulty_answer_for<T>(
 }
 
 /// Prints a line, which the test harness shows if the test fails.
-#[expect(clippy::print_stdout, reason = "the test harness collects what is printed")]
 pub fn log_line(line: &str) {
     println!("{line}");
 }

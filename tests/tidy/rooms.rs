@@ -21,7 +21,7 @@ const MODULE_LAYERS: [(&str, &[&str]); 6] = [
         "command", "fleet/fleet_id", "events", "pki", "document", "health", "lease", "vrrp", "packet", "model", "time",
         "version", "error_chain", "script_output", "body_pattern",
     ]),
-    ("common", &["lib", "scripts", "shell", "otlp", "text", "tree"]),
+    ("common", &["lib", "scripts", "shell", "otlp", "tls", "text", "tree"]),
     ("proto", &["lib", "internal", "backup", "convert", "json", "version"]),
     ("agent", &[
         "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status",

@@ -4,10 +4,10 @@
 mod unverified;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
+use lvsmesh_common::tls::crypto_provider;
 use lvsmesh_core::model::{Secret, TlsFiles};
-use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -221,11 +221,6 @@ pub(crate) fn describe_tls_error(error: &Error) -> String {
         }
         other => format!("its certificate: {other}"),
     }
-}
-
-fn crypto_provider() -> Arc<CryptoProvider> {
-    static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
-    Arc::clone(PROVIDER.get_or_init(|| Arc::new(ring::default_provider())))
 }
 
 /// Makes new connections reload the system's CAs.

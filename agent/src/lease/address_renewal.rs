@@ -119,10 +119,7 @@ impl AddressManager {
     pub(super) fn skip_fenced_renewal(&self, key: (u32, IpAddr)) -> bool {
         self.renewals_by_ifindex_and_address.get(&key).is_some_and(|renewal| {
             let count_down = |left: u8| left.checked_sub(1);
-            renewal
-                .skips_left
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down)
-                .is_ok()
+            renewal.skips_left.try_update(Ordering::Relaxed, Ordering::Relaxed, count_down).is_ok()
         })
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use lvsmesh_common::tls::crypto_provider;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
@@ -47,10 +48,6 @@ pub(crate) fn with_authority(pem: &[u8]) -> Result<Arc<ClientConfig>, Error> {
         .with_webpki_verifier(verifier)
         .with_no_client_auth();
     Ok(with_grpc_alpn(config))
-}
-
-fn crypto_provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 fn with_grpc_alpn(mut config: ClientConfig) -> Arc<ClientConfig> {

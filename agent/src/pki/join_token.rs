@@ -9,7 +9,7 @@ use crate::tls::fingerprint::Pin;
 use std::fmt;
 
 use data_encoding::BASE32_NOPAD;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
 const PREFIX: &str = "lvsmesh";

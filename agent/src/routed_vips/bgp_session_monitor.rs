@@ -37,8 +37,8 @@ pub(super) async fn poll_sessions(shared: &RoutedContext) {
             let Ok(sessions) = &sessions else { return (group.clone(), Export::Unknown) };
             let families = monitors.entry(group.clone()).or_default().iter_mut().zip(addresses);
             let exports = families.filter_map(|(monitor, family_addresses)| {
-                Some(monitor.check_exports(raw_now(), family_addresses, sessions))
-                    .filter(|_| !family_addresses.is_empty())
+                let export = monitor.check_exports(raw_now(), family_addresses, sessions);
+                (!family_addresses.is_empty()).then_some(export)
             });
             let export = exports.reduce(Export::of_both).unwrap_or_default();
             (group.clone(), export)

@@ -128,12 +128,11 @@ impl Dns {
     }
 
     fn ownership_record(&self, text: String) -> Result<Record, InvalidName> {
-        let parts = text.as_bytes().chunks(255).collect();
-        Ok(Record::from_rdata(
-            self.ownership_name()?,
-            self.record_ttl_secs,
-            RData::TXT(TXT::from_bytes(parts)),
-        ))
+        let parts = TXT::try_new(text.as_bytes().chunks(255)).map_err(|error| InvalidName {
+            relative: text.clone(),
+            cause: error.to_string().into(),
+        })?;
+        Ok(Record::from_rdata(self.ownership_name()?, self.record_ttl_secs, RData::TXT(parts)))
     }
 
     /// Queries the primary server for the records with this name and type.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use lvsmesh_common::tls::{client_config, crypto_provider, server_config};
 use lvsmesh_core::doctor::Finding;
 use lvsmesh_core::pki::join_tokens::JoinTokens;
 use rustls::client::WebPkiServerVerifier;
@@ -268,7 +269,8 @@ impl PemContents {
         roots.add_parsable_certificates(authorities.iter().cloned());
         let roots = Arc::new(roots);
 
-        let verifier = WebPkiClientVerifier::builder(Arc::clone(&roots));
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), crypto_provider());
         let verifier = match ca_kind {
             CaKind::External => verifier,
             CaKind::BuiltIn => verifier.allow_unauthenticated(),
@@ -276,7 +278,7 @@ impl PemContents {
         let verifier = verifier
             .build()
             .map_err(|error| unusable(format!("tls.ca contains no CA certificate: {error}")))?;
-        let mut server = ServerConfig::builder()
+        let mut server = server_config()
             .with_client_cert_verifier(Arc::new(MemberVerifier {
                 inner: verifier,
                 members: members.clone(),
@@ -284,10 +286,11 @@ impl PemContents {
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(rustls_error)?;
         server.alpn_protocols = vec![ALPN.to_vec(), b"http/1.1".to_vec()];
-        let inner: Arc<dyn ServerCertVerifier> = WebPkiServerVerifier::builder(roots)
-            .build()
-            .map_err(|error| unusable(format!("tls.ca contains no CA certificate: {error}")))?;
-        let mut client = ClientConfig::builder()
+        let inner: Arc<dyn ServerCertVerifier> =
+            WebPkiServerVerifier::builder_with_provider(roots, crypto_provider())
+                .build()
+                .map_err(|error| unusable(format!("tls.ca contains no CA certificate: {error}")))?;
+        let mut client = client_config()
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(MemberVerifier {
                 inner,

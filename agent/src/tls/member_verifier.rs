@@ -139,7 +139,7 @@ mod tests {
         };
         let mut roots = RootCertStore::empty();
         roots.add(der(own.certificate())).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = lvsmesh_common::tls::crypto_provider();
         let inner = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
         let verifier =
             MemberVerifier { inner: inner.build().unwrap(), members: MemberKeys::default() };

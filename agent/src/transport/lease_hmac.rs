@@ -3,7 +3,7 @@
 //! The HMAC rejects datagrams from non-members. It provides neither encryption nor replay detection. The lease state
 //! machine makes replayed datagrams harmless.
 
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use lvsmesh_core::fleet::peer_paths::Probe;
 use lvsmesh_core::lease::Message;
 use lvsmesh_core::lease::wire::{self, AUTHENTICATOR_LEN, Header, MAX_LEN};

@@ -157,7 +157,7 @@ impl LoadedCertificate {
         let digest = Sha256::digest(&leaf);
         let fingerprint = digest.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>();
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| error.to_string())?;
-        let mut config = ServerConfig::builder()
+        let mut config = lvsmesh_common::tls::server_config()
             .with_no_client_auth()
             .with_single_cert(chain, key)
             .map_err(|error| error.to_string())?;

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use data_encoding::{BASE32_NOPAD, BASE64URL_NOPAD, HEXLOWER};
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use lvsmesh_core::state::State;
 use sha2::{Digest as _, Sha256};
 
@@ -161,8 +161,8 @@ impl Sessions {
 
     #[expect(clippy::expect_used, reason = "HMAC takes keys of any length")]
     fn cookie_hmac(&self, payload: &[u8]) -> Hmac<Sha256> {
-        let mut mac = <Hmac<Sha256> as hmac::Mac>::new_from_slice(&self.cookie_key.0)
-            .expect("any length will do");
+        let mut mac =
+            Hmac::<Sha256>::new_from_slice(&self.cookie_key.0).expect("any length will do");
         mac.update(b"lvsmesh page\n");
         mac.update(self.fleet.as_bytes());
         mac.update(b"\n");

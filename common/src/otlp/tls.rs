@@ -58,7 +58,7 @@ impl Tls {
     }
 
     pub(crate) fn into_http_config(self) -> Result<ClientConfig, String> {
-        let builder = ClientConfig::builder().with_root_certificates(self.roots);
+        let builder = crate::tls::client_config().with_root_certificates(self.roots);
         let Some((certificate, key)) = self.client_cert_and_key_pem else {
             return Ok(builder.with_no_client_auth());
         };

@@ -53,8 +53,8 @@ impl RequestedDurations {
             || desired.lease < self.current_durations.lease;
         let mut cap = None;
         if desired != self.current_durations && is_new_stamp {
-            self.previous_durations = Some((self.current_durations, self.current_durations_since))
-                .filter(|_| self.last_hold_at.is_some());
+            self.previous_durations =
+                self.last_hold_at.map(|_| (self.current_durations, self.current_durations_since));
             (self.current_durations, self.current_durations_since) = (desired, now);
             let needs_cap = is_shorter && !config.injected_faults().shorter_uncapped;
             cap = needs_cap.then(|| now.after(config.lease_duration(desired)));

@@ -253,7 +253,7 @@ impl Tenure {
 
     /// Returns when the tenure ends unless it makes progress, or `None` while the VIPs are held under a valid lease.
     pub(super) fn give_up_deadline(&self) -> Option<Mono> {
-        Some(self.give_up_at).filter(|_| self.phase != Phase::Holding || self.has_lapsed())
+        (self.phase != Phase::Holding || self.has_lapsed()).then_some(self.give_up_at)
     }
 
     /// Limits the lease and all promises received so far to `cap`.

@@ -111,7 +111,7 @@ fn promise_defers_votes_for_other_candidates_until_it_expires() {
                 assert_eq!(effects, vec![Effect::Pass(1)], "{case}");
                 continue;
             }
-            let hint = Some(send_effect(candidate, busy_message(6, 1))).filter(|_| candidate != ME);
+            let hint = (candidate != ME).then(|| send_effect(candidate, busy_message(6, 1)));
             assert_eq!(effects, Vec::from_iter(hint), "{case}");
             assert_eq!(node.lease.deadline(), ms(210), "{case}");
             assert_eq!(node.step_at(210, Input::Timer), vec![Effect::Pass(1)], "{case}");

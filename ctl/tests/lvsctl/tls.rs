@@ -84,7 +84,7 @@ async fn spans_are_exported_to_tls_collector() {
 
     let ca = TestCa::new();
     let (cert, key) = ca.issue("127.0.0.1");
-    let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
+    let provider = lvsmesh_common::tls::crypto_provider();
     let mut tls = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

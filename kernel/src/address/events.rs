@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
+use libc::NETLINK_ROUTE;
 use netlink_packet_core::{NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{LinkAttribute, LinkEvent};
-use netlink_sys::protocols::NETLINK_ROUTE;
 use netlink_sys::{AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket};
 use nix::sys::socket::{setsockopt, sockopt};
 
@@ -69,14 +69,14 @@ impl Events {
         let to_error = |error: std::io::Error| {
             KernelError::from_io("subscribe to", "changes of links and addresses", &error)
         };
-        let mut socket = TokioSocket::new(NETLINK_ROUTE).map_err(to_error)?;
+        let socket = TokioSocket::new(NETLINK_ROUTE).map_err(to_error)?;
         // Exceeding net.core.rmem_max needs CAP_NET_ADMIN. Without it, the kernel caps the requested size.
         if setsockopt(socket.socket_ref(), sockopt::RcvBufForce, &RECEIVE_BUFFER_SIZE).is_err() {
             setsockopt(socket.socket_ref(), sockopt::RcvBuf, &RECEIVE_BUFFER_SIZE)
                 .map_err(|errno| to_error(errno.into()))?;
         }
         let groups = RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR;
-        socket.socket_mut().bind(&SocketAddr::new(0, groups)).map_err(to_error)?;
+        socket.socket_ref().bind(&SocketAddr::new(0, groups)).map_err(to_error)?;
 
         let names = nix::net::if_::if_nameindex()
             .map_err(|errno| KernelError::refused("list", "interfaces", errno))?;

@@ -7,11 +7,11 @@
 use std::io;
 use std::net::IpAddr;
 
+use libc::NETLINK_NETFILTER;
 use lvsmesh_core::kernel_diff::{ConntrackRules, Selector, SourceNatRule};
 use lvsmesh_core::model::Protocol;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use crate::nfnetlink::{FAMILY_HEADER_LEN, attribute, exchange};
 

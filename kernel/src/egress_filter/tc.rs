@@ -2,7 +2,9 @@
 
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage};
+use netlink_packet_core::{
+    Emitable as _, NLM_F_ACK, NLM_F_CREATE, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage,
+};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::tc::{
     TcAttribute, TcBpfFlags, TcFilterBpf, TcFilterBpfOption, TcHandle, TcHeader, TcMessage,
@@ -26,16 +28,17 @@ const FILTER_HANDLE: u32 = 0x6c76_736d;
 const ETH_P_ALL: u16 = 0x0003;
 
 /// The egress hook of `clsact`.
-const EGRESS: TcHandle = TcHandle { major: u16::MAX, minor: TcHandle::MIN_EGRESS };
+const EGRESS: TcHandle = TcHandle::new(u16::MAX, TcHandle::MIN_EGRESS);
+
+fn header(ifindex: i32, handle: TcHandle, parent: TcHandle) -> TcHeader {
+    let mut header = TcHeader::default();
+    (header.index, header.handle, header.parent) = (ifindex, handle, parent);
+    header
+}
 
 fn filter_message(ifindex: i32) -> TcMessage {
-    let header = TcHeader {
-        index: ifindex,
-        handle: TcHandle::from(FILTER_HANDLE),
-        parent: EGRESS,
-        info: u32::from(FILTER_PRIORITY) << 16 | u32::from(ETH_P_ALL.to_be()),
-        ..TcHeader::default()
-    };
+    let mut header = header(ifindex, TcHandle::from(FILTER_HANDLE), EGRESS);
+    header.info = u32::from(FILTER_PRIORITY) << 16 | u32::from(ETH_P_ALL.to_be());
     TcMessage::from_parts(header, vec![TcAttribute::Kind(TcFilterBpf::KIND.to_owned())])
 }
 
@@ -46,9 +49,8 @@ fn send_request(
 ) -> Result<(), Errno> {
     let mut message = NetlinkMessage::from(message);
     message.header.flags = NLM_F_REQUEST | NLM_F_ACK | flags;
-    message.finalize();
-    let mut bytes = vec![0; message.buffer_len()];
-    message.serialize(&mut bytes);
+    let mut bytes = Vec::new();
+    message.emit(&mut bytes).map_err(|_| Errno::EINVAL)?;
     socket.send_and_wait_for_ack(&mut bytes)
 }
 
@@ -58,16 +60,11 @@ pub(super) fn attach(
     ifindex: i32,
     program: BorrowedFd<'_>,
 ) -> Result<(), Errno> {
-    let header = TcHeader {
-        index: ifindex,
-        handle: TcHandle { major: u16::MAX, minor: 0 },
-        parent: TcHandle::CLSACT,
-        ..TcHeader::default()
-    };
+    let header = header(ifindex, TcHandle::new(u16::MAX, 0), TcHandle::CLSACT);
     let qdisc = TcMessage::from_parts(header, vec![TcAttribute::Kind("clsact".to_owned())]);
     // No NLM_F_EXCL, because another program may already use `clsact`. An existing `ingress` qdisc, which would apply
     // the filter to incoming packets, is still rejected because its kind differs.
-    send_request(socket, RouteNetlinkMessage::NewQueueDiscipline(qdisc), NLM_F_CREATE)?;
+    send_request(socket, RouteNetlinkMessage::NewQdisc(qdisc), NLM_F_CREATE)?;
     let mut filter = filter_message(ifindex);
     let program = u32::try_from(program.as_raw_fd()).map_err(|_| Errno::EBADF)?;
     filter.attributes.push(TcAttribute::Options(vec![
@@ -75,16 +72,12 @@ pub(super) fn attach(
         TcOption::Bpf(TcFilterBpfOption::ProgName(FILTER_NAME.to_owned())),
         TcOption::Bpf(TcFilterBpfOption::Flags(TcBpfFlags::DirectAction)),
     ]));
-    send_request(
-        socket,
-        RouteNetlinkMessage::NewTrafficFilter(filter),
-        NLM_F_CREATE | NLM_F_REPLACE,
-    )
+    send_request(socket, RouteNetlinkMessage::NewFilter(filter), NLM_F_CREATE | NLM_F_REPLACE)
 }
 
 /// Removes the filter. The qdisc stays, because it does nothing by itself and other programs may use it.
 pub(super) fn detach(socket: &mut RouteSocket, ifindex: i32) -> Result<(), Errno> {
-    match send_request(socket, RouteNetlinkMessage::DelTrafficFilter(filter_message(ifindex)), 0) {
+    match send_request(socket, RouteNetlinkMessage::DelFilter(filter_message(ifindex)), 0) {
         // No such filter, no such hook, no such interface, no filters at all.
         Ok(()) | Err(Errno::ENOENT | Errno::EINVAL | Errno::ENODEV | Errno::EOPNOTSUPP) => Ok(()),
         Err(errno) => Err(errno),

@@ -4,12 +4,16 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
-use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage};
+use libc::NETLINK_ROUTE;
+use netlink_packet_route::route::{
+    RouteAttribute, RouteFlags, RouteMessage, RouteNextHopAttribute,
+};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::net::if_::if_nametoindex;
 
-use super::{Interface, gateway_of, look_up, look_up_route, query_route, route_request};
+use super::{
+    Interface, gateway_of, ip_address_of, look_up, look_up_route, query_route, route_request,
+};
 
 // Reserved addresses, which normally only a default route covers. Nothing is sent to them.
 const REMOTE_IPV4: IpAddr = IpAddr::V4(Ipv4Addr::new(240, 0, 0, 1));
@@ -38,7 +42,11 @@ fn gateways_on(index: u32, route: &RouteMessage) -> Vec<IpAddr> {
             gateways.extend(gateway_of(&route.attributes));
         } else if let RouteAttribute::MultiPath(hops) = attribute {
             let hops = hops.iter().filter(|hop| hop.interface_index == index);
-            gateways.extend(hops.filter_map(|hop| gateway_of(&hop.attributes)));
+            for attribute in hops.flat_map(|hop| &hop.attributes) {
+                if let RouteNextHopAttribute::Gateway(gateway) = attribute {
+                    gateways.extend(ip_address_of(gateway));
+                }
+            }
         }
     }
     gateways

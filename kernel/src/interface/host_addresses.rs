@@ -3,10 +3,10 @@
 use std::io;
 use std::time::Duration;
 
+use libc::NETLINK_ROUTE;
 use lvsmesh_core::vip_engine::HostAddress;
 use netlink_packet_route::address::{AddressAttribute, AddressMessage, AddressProtocol};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_ROUTE;
 
 use super::{list_addresses, local_address};
 use crate::PROTOCOL_MARK;

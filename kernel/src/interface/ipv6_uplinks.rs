@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use libc::NETLINK_ROUTE;
 use lvsmesh_core::kernel_diff::Ipv6Uplinks;
 use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage};
@@ -11,7 +12,6 @@ use netlink_packet_route::route::{
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::net::if_::if_indextoname;
 
 use super::exchange;
@@ -72,7 +72,7 @@ fn is_foreign_default_route(header: &RouteHeader) -> bool {
 fn is_autoconfigured(address: &AddressMessage) -> bool {
     address.attributes.iter().any(|attribute| {
         let AddressAttribute::Flags(flags) = attribute else { return false };
-        flags.contains(AddressFlags::Managetempaddr)
+        flags.contains(AddressFlags::ManageTempAddr)
     })
 }
 

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::io;
 
 use ipnet::IpNet;
+use libc::NETLINK_ROUTE;
 use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::AddressMessage;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_ROUTE;
 
 use super::{Interface, dump_links, hardware_address, local_address, send_request};
 

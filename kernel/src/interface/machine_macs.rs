@@ -2,9 +2,9 @@
 
 use std::io;
 
+use libc::NETLINK_ROUTE;
 use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_ROUTE;
 
 use super::{dump_links, hardware_address};
 
@@ -19,7 +19,7 @@ pub fn machine_macs() -> io::Result<Vec<[u8; 6]>> {
         let is_veth = link.attributes.iter().any(|attribute| {
             matches!(attribute, LinkAttribute::LinkInfo(info) if info.contains(&LinkInfo::Kind(InfoKind::Veth)))
         });
-        let uses_arp = !link.header.flags.intersects(LinkFlags::Loopback | LinkFlags::Noarp);
+        let uses_arp = !link.header.flags.intersects(LinkFlags::Loopback | LinkFlags::NoArp);
         uses_arp.then_some((is_veth, hardware_address(link)?))
     };
     let mut macs = dump_links(&Socket::new(NETLINK_ROUTE)?, parse)?.items;

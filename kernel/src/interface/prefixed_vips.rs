@@ -6,11 +6,11 @@
 use std::io;
 
 use ipnet::IpNet;
+use libc::NETLINK_ROUTE;
 use lvsmesh_core::vip_engine::FENCED_LIFETIME;
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{AddressAttribute, AddressMessage, AddressProtocol};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_ROUTE;
 
 use super::{list_addresses, local_address};
 use crate::PROTOCOL_MARK;

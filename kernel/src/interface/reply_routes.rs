@@ -6,11 +6,11 @@ use std::io;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use libc::NETLINK_ROUTE;
 use lvsmesh_core::kernel_diff::Address;
 use lvsmesh_core::kernel_diff::ip_forwarding::{Family, NatReplies, RouteInterfaces};
 use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteType};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::net::if_::{if_indextoname, if_nametoindex};
 
 use super::{query_route, route_request};

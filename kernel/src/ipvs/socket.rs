@@ -11,7 +11,7 @@
 
 use std::io;
 
-use netlink_sys::protocols::NETLINK_GENERIC;
+use libc::NETLINK_GENERIC;
 use netlink_sys::{AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket};
 use nix::errno::Errno;
 use tokio::time::timeout;
@@ -90,9 +90,9 @@ impl std::fmt::Debug for Socket {
 impl Socket {
     /// Opens a socket in the network namespace of the calling thread, which must be in a tokio runtime.
     pub(super) fn open() -> Result<Self, Failure> {
-        let mut handle = TokioSocket::new(NETLINK_GENERIC)?;
-        handle.socket_mut().bind_auto()?;
-        Ok(Self { handle, sequence: 0, buffer: Vec::with_capacity(RECEIVE_BUFFER_LEN) })
+        let handle = TokioSocket::new(NETLINK_GENERIC)?;
+        handle.socket_ref().bind_auto()?;
+        Ok(Self { handle, sequence: 0, buffer: vec![0; RECEIVE_BUFFER_LEN] })
     }
 
     /// Sends a request and returns the responses. The list is empty if the kernel sends only an ACK.
@@ -148,8 +148,8 @@ impl Socket {
         }
         self.send(&datagram).await?;
         loop {
-            self.receive().await?;
-            for message in split_messages(&self.buffer) {
+            let received = self.receive().await?;
+            for message in split_messages(&self.buffer[..received]) {
                 let Message { kind, sequence, payload, .. } = message?;
                 let index =
                     usize::try_from(sequence.wrapping_sub(first_sequence)).unwrap_or(usize::MAX);
@@ -186,9 +186,9 @@ impl Socket {
         let mut dump = Dump { entries: Vec::new(), datagram_count: 0 };
         let mut interrupted = false;
         loop {
-            self.receive().await?;
+            let received = self.receive().await?;
             let previous_len = dump.entries.len();
-            for message in split_messages(&self.buffer) {
+            for message in split_messages(&self.buffer[..received]) {
                 let Message { kind, flags, sequence, payload } = message?;
                 if sequence != self.sequence {
                     continue;
@@ -225,15 +225,12 @@ impl Socket {
         Ok(())
     }
 
-    /// Reads one datagram into the buffer.
-    async fn receive(&mut self) -> Result<(), Failure> {
-        self.buffer.clear();
+    /// Reads one datagram into the buffer, and returns its length.
+    async fn receive(&mut self) -> Result<usize, Failure> {
         let received = self.handle.recv(&mut self.buffer).await.map_err(Failure::from);
         if let Err(Failure::Errno(Errno::ENOBUFS)) = received {
             // Responses were lost, and the kernel drops more until the queue is empty (`NETLINK_S_CONGESTED`).
-            while self.handle.socket_ref().recv(&mut self.buffer, 0).is_ok() {
-                self.buffer.clear();
-            }
+            while self.handle.socket_ref().recv(&mut self.buffer, 0).is_ok() {}
         }
         received
     }

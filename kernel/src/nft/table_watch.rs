@@ -8,9 +8,9 @@ use std::hash::{DefaultHasher, Hasher as _};
 use std::io;
 use std::time::Duration;
 
+use libc::NETLINK_NETFILTER;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_NETFILTER;
 use tokio::time::{Instant, sleep_until};
 
 use crate::nfnetlink::{FAMILY_HEADER_LEN, attribute, exchange};

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use netlink_sys::protocols::NETLINK_ROUTE;
+use libc::NETLINK_ROUTE;
 use netlink_sys::{AsyncSocket as _, AsyncSocketExt as _, SocketAddr, TokioSocket};
 use socket2::{SockFilter, SockRef};
 
@@ -43,10 +43,10 @@ impl RouteEvents {
     /// If the process has no file descriptors left.
     pub fn subscribe() -> Result<Self, KernelError> {
         let open = || -> io::Result<TokioSocket> {
-            let mut socket = TokioSocket::new(NETLINK_ROUTE)?;
+            let socket = TokioSocket::new(NETLINK_ROUTE)?;
             SockRef::from(socket.socket_ref()).attach_filter(&filter())?;
             let groups = GROUPS.iter().map(|group| 1 << (group - 1)).sum();
-            socket.socket_mut().bind(&SocketAddr::new(0, groups))?;
+            socket.socket_ref().bind(&SocketAddr::new(0, groups))?;
             Ok(socket)
         };
         open().map(Self).map_err(|error| KernelError::from_io("subscribe to", OBJECT, &error))

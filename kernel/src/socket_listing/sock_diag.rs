@@ -4,8 +4,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use libc::NETLINK_SOCK_DIAG;
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NLMSG_DONE: u16 = 3;

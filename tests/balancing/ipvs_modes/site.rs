@@ -632,9 +632,9 @@ fn enable_ipv6(node: &Node, last_octet: u8) {
     let address = v6(last_octet);
     link::run_rtnetlink(&node.namespace, "add an IPv6 address", async |handle| {
         use futures_util::TryStreamExt as _;
-        let eth0 = handle.link().get().match_name("eth0".to_owned()).execute().try_next().await?;
+        let eth0 = handle.link().dump().match_name("eth0").execute().try_next().await?;
         let index = eth0.map(|link| link.header.index).ok_or(rtnetlink::Error::RequestFailed)?;
-        handle.address().add(index, address, 64).execute().await
+        handle.address().add_ip(index, address, 64).execute().await
     });
 }
 

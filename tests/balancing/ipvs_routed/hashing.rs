@@ -183,7 +183,10 @@ fn directors_hash_identically_after_random_changes_and_a_reboot() {
             _ => {}
         }
         servers = (1..=12)
-            .filter_map(|number| Some((number, 10 + random(30))).filter(|_| random(4) > 0))
+            .filter_map(|number| {
+                let weight = 10 + random(30);
+                (random(4) > 0).then_some((number, weight))
+            })
             .collect();
         fleet.apply(
             &(document(

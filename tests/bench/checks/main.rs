@@ -9,8 +9,6 @@
 //! The programs run at the same time, each on its own machine, and check the same real servers. The CPU time is that of
 //! all processes on the machine and of their children, less what the program uses without checks. Exits with 1 if a
 //! kind costs more in lvsmesh than in keepalived.
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 mod director;
 mod kind;
 mod servers;

@@ -23,8 +23,6 @@
 //!
 //! Exits with 1 if a threshold is missed. Thresholds are ratios, not milliseconds, so that a slow machine does not fail
 //! them. See [`Case`] and [`check_thresholds`].
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 mod results;
 mod sets;
 mod stress;

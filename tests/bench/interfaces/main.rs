@@ -16,8 +16,6 @@
 //!
 //! Without IPVS, the commands that read its table are left out, and no director holds VIPs that have a service.
 
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 mod clients;
 mod commands;
 mod fleet;

@@ -10,8 +10,6 @@
 //! that does not reach its result panics. The exit code is 1 if ten times the input costs more than fifteen times the
 //! CPU time or the memory. Wall time is only printed, because it depends on the machine's load.
 
-#![expect(clippy::print_stdout, reason = "a benchmark reports")]
-
 mod discovery;
 mod documents;
 mod fleet;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use lvsmesh_tests::{Fleet, eventually};
 use lvsmesh_tests::ctl::CtlOutput;
 use lvsmesh_tests::document::Document;
+use lvsmesh_tests::{Fleet, eventually};
 
 /// Returns a document whose service has the real servers 10.0.0.1 to 3.
 fn document() -> Document {

@@ -169,9 +169,9 @@ impl World {
         let senders =
             [SenderId::of_mac(kernel.mac), SenderId::of_source(fleet::node_address(node))];
         let failover = &mut self.tasks_mut(node).failover;
-        for network in 0..NETWORK_COUNT {
+        for (network, last_received_at) in failover.last_received_at.iter_mut().enumerate() {
             if site.can_receive(node, network) {
-                failover.last_received_at[network] = now;
+                *last_received_at = now;
             }
             fitness.unclaimable.extend(
                 (!site.has_carrier(node, network)).then(|| (network.to_string(), String::new())),

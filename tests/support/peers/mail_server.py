@@ -16,6 +16,11 @@ from aiosmtpd.smtp import SMTP, AuthResult
 directory, address, *cert_and_key = sys.argv[1:]
 
 
+def store(record):
+    with open(os.path.join(directory, "mails"), "a") as file:
+        file.write(json.dumps(record) + "\n")
+
+
 class Recorder:
     async def handle_DATA(self, server, session, envelope):
         mail = email.message_from_bytes(envelope.content, policy=policy.default)
@@ -27,8 +32,7 @@ class Recorder:
             "text": mail.get_content().replace("\r\n", "\n"),
             "encrypted": session.ssl is not None,
         }
-        with open(os.path.join(directory, "mails"), "a") as file:
-            file.write(json.dumps(record) + "\n")
+        store(record)
         while os.path.exists(os.path.join(directory, "hold")):
             await asyncio.sleep(0.1)
         return "250 OK"

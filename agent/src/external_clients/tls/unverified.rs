@@ -5,9 +5,9 @@
 
 use std::sync::{Arc, OnceLock};
 
-use p521::elliptic_curve::sec1::ToEncodedPoint as _;
+use p521::elliptic_curve::sec1::ToSec1Point as _;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{ActiveKeyExchange, SharedSecret, SupportedKxGroup, ring};
+use rustls::crypto::{ActiveKeyExchange, SharedSecret, SupportedKxGroup};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
     ClientConfig, DigitallySignedStruct, Error, NamedGroup, PeerMisbehaved, SignatureScheme,
@@ -16,7 +16,7 @@ use rustls::{
 pub(super) fn unverified_config() -> Arc<ClientConfig> {
     static CONFIG: OnceLock<Arc<ClientConfig>> = OnceLock::new();
     let config = || {
-        let mut provider = ring::default_provider();
+        let mut provider = Arc::unwrap_or_clone(lvsmesh_common::tls::crypto_provider());
         provider.kx_groups.push(&P521);
         let mut schemes = provider.signature_verification_algorithms.supported_schemes();
         schemes.extend([
@@ -82,7 +82,7 @@ impl ServerCertVerifier for AcceptAnyCertificate {
 struct P521;
 
 /// An ephemeral private key and its public point.
-struct P521KeyExchange(p521::SecretKey, p521::EncodedPoint);
+struct P521KeyExchange(p521::SecretKey, p521::Sec1Point);
 
 impl SupportedKxGroup for P521 {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
@@ -91,7 +91,7 @@ impl SupportedKxGroup for P521 {
         // 521 bits.
         bytes[0] &= 1;
         let key = p521::SecretKey::from_slice(&bytes).map_err(|_| Error::FailedToGetRandomBytes)?;
-        let public = key.public_key().to_encoded_point(false);
+        let public = key.public_key().to_sec1_point(false);
         Ok(Box::new(P521KeyExchange(key, public)))
     }
 

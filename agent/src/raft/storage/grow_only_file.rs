@@ -35,18 +35,18 @@ macro_rules! delegate_locks {
 }
 
 impl StorageBackend for GrowOnlyFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.logical_len.load(SeqCst))
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         if offset.saturating_add(out.len() as u64) > self.len()? {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
         self.file.read(offset, out)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         let (old_length, written_end) = (self.len()?, self.zeroed_from_offset.load(SeqCst));
         // redb expects new space to be zero.
         let (zeros, end) = (vec![0; 1 << 16], written_end.min(length));
@@ -64,16 +64,16 @@ impl StorageBackend for GrowOnlyFile {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.file.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.zeroed_from_offset.fetch_max(offset + data.len() as u64, SeqCst);
         self.file.write(offset, data)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 
@@ -89,8 +89,7 @@ mod tests {
 
     #[test]
     fn regrown_space_reads_as_zero() {
-        let file =
-            GrowOnlyFile::new(FileBackend::new(tempfile::tempfile().unwrap()).unwrap()).unwrap();
+        let file = GrowOnlyFile::new(FileBackend::new(tempfile::tempfile().unwrap())).unwrap();
         let mut bytes = [7; 6];
         file.set_len(6).unwrap();
         file.write(0, &bytes).unwrap();

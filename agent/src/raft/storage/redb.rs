@@ -90,8 +90,8 @@ impl RedbStore {
             .mode(0o600)
             .open(path)
             .map_err(|error| io_error("open", path, error))?;
-        let backend = FileBackend::new(file).map_err(|error| open_error(path, error))?;
-        let backend = GrowOnlyFile::new(backend).map_err(|error| io_error("open", path, error))?;
+        let backend = GrowOnlyFile::new(FileBackend::new(file))
+            .map_err(|error| io_error("open", path, error))?;
         let used_len = backend.logical_len.clone();
         let mut store = Self::with_backend(backend, path)?;
         store.preallocation = File::options()
@@ -113,7 +113,7 @@ impl RedbStore {
         let copy = InMemoryBackend::new();
         let copied = std::fs::read(path).and_then(|bytes| {
             copy.set_len(bytes.len() as u64)?;
-            copy.write(0, &bytes)
+            Ok(copy.write(0, &bytes)?)
         });
         copied.map_err(|error| io_error("read", path, error))?;
         let mut store = Self::with_backend(copy, path)?;

@@ -224,7 +224,7 @@ fn parse_comparison(field: Field, tokens: Tokens<'_>) -> Option<(Condition, Toke
             (&set[..end], &set[end + 1..])
         }
         [_, more @ ..] => {
-            let commas = more.chunks_exact(2).take_while(|pair| pair[0] == ",").count();
+            let commas = more.as_chunks::<2>().0.iter().take_while(|pair| pair[0] == ",").count();
             // The negation of a list of flags compares them as one number.
             if is_negated && commas > 0 {
                 return None;

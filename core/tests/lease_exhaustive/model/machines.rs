@@ -126,7 +126,7 @@ impl Model {
                 Input::Ask(self.requested_durations(use_alternate))
             }
             NodeInput::RaftView { term, leads } => {
-                let leader = Some(node_id(node)).filter(|_| leads);
+                let leader = leads.then(|| node_id(node));
                 Input::Raft(RaftView {
                     term: term.into(),
                     leader,

@@ -121,9 +121,8 @@ impl State {
                 is_leader: raft_field(0) > 0,
             };
         }
-        for slot in 0..PACKET_SLOTS {
-            state.packets_in_flight[slot] =
-                Packet::unpack(field(2, 16 * (PACKET_SLOTS - 1 - slot), 16) as u16);
+        for (slot, packet) in state.packets_in_flight.iter_mut().enumerate() {
+            *packet = Packet::unpack(field(2, 16 * (PACKET_SLOTS - 1 - slot), 16) as u16);
         }
         state
     }

@@ -178,11 +178,11 @@ fn to_usize(offset: u64) -> usize {
 }
 
 impl StorageBackend for Device {
-    fn len(&self) -> Result<u64, io::Error> {
+    fn len(&self) -> Result<u64, redb::BackendError> {
         Ok(self.state().current.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         let state = self.state();
         let at = to_usize(offset);
         let found = state.current.get(at..at + out.len());
@@ -190,13 +190,13 @@ impl StorageBackend for Device {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> Result<(), io::Error> {
+    fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
         let length = to_usize(len);
         let grows = length > self.state().current.len();
-        self.execute_op(DeviceOp::SetLength(length), grows)
+        Ok(self.execute_op(DeviceOp::SetLength(length), grows)?)
     }
 
-    fn sync_data(&self) -> Result<(), io::Error> {
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
         let mut state = self.begin_operation(true, false)?;
         state.synced = state.current.clone();
         if !state.ops_between_syncs.is_empty() {
@@ -205,8 +205,8 @@ impl StorageBackend for Device {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
         let offset = to_usize(offset);
-        self.execute_op(DeviceOp::Write { offset, data: data.to_vec() }, false)
+        Ok(self.execute_op(DeviceOp::Write { offset, data: data.to_vec() }, false)?)
     }
 }
