@@ -8,7 +8,6 @@ mod protobuf;
 mod state;
 
 use libfuzzer_sys::{fuzz_mutator, fuzz_target, fuzzer_mutate};
-use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::backup::{self, BackupError};
 use lvsmesh_proto::convert::decode_snapshot;
 use sha2::{Digest as _, Sha256};
