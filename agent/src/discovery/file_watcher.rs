@@ -35,7 +35,7 @@ struct Watcher {
     directories: HashMap<WatchDescriptor, Vec<(OsString, Weak<Signals>)>>,
 }
 
-/// Whether [`watch`] has succeeded for `signals`, and the directory still exists.
+/// Whether [`watch()`] has succeeded for `signals`, and the directory still exists.
 pub(super) fn is_watched(signals: &Arc<Signals>) -> bool {
     Arc::weak_count(signals) > 0
 }
