@@ -346,12 +346,13 @@ impl Addresses {
                         Errno::from_raw(-error.code),
                     ));
                 }
-                Err(rtnetlink::Error::IncompleteDump) => return Ok(None),
-                // One object of an unknown kind must not hide the others.
-                Ok(_)
-                | Err(rtnetlink::Error::NetlinkProtoError(NetlinkProtoError::MalformedMessage {
+                Err(rtnetlink::Error::IncompleteDump) if flags & NLM_F_ACK == 0 => return Ok(None),
+                // One object of an unknown kind must not hide the others. An unreadable error is no success.
+                Err(rtnetlink::Error::NetlinkProtoError(NetlinkProtoError::MalformedMessage {
+                    header,
                     ..
-                })) => {}
+                })) if i32::from(header.message_type) != libc::NLMSG_ERROR => {}
+                Ok(_) => {}
                 Err(error) => return Err(failure(error)),
             }
         }
