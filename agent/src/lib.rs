@@ -48,6 +48,9 @@
 //! | [`config`] | `agent.toml` |
 //! | `blocking` | runs parsers and file reads off the runtime's workers |
 
+// Proving that the futures of the gRPC calls are `Send` needs about as many steps as the default of 128.
+#![recursion_limit = "256"]
+
 pub(crate) mod api;
 pub mod app;
 pub mod arguments;
