@@ -36,8 +36,9 @@ pub(crate) async fn apply(
 ) -> Result<v1::ApplyResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
     let repeatable = prepare_retries(request.get_mut());
-    let context = CallContext::from_call(&request, &unverified, repeatable);
+    let mut context = CallContext::from_call(&request, &unverified, repeatable);
     let message = request.into_inner();
+    context.is_preview = message.dry_run;
     let document = validate_request(&message, &context).await?;
     changes.fleet.check_document_levels(&document).await?;
     changes

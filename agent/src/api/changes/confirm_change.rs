@@ -29,7 +29,8 @@ pub(crate) async fn apply_with_confirm_timeout(
     let change = request.get_mut().change.get_or_insert_default();
     let repeatable = prepare_retries(change);
     let change = change.clone();
-    let context = CallContext::from_call(&request, &change.unverified_author, repeatable);
+    let mut context = CallContext::from_call(&request, &change.unverified_author, repeatable);
+    context.is_preview = change.dry_run;
     let within_ms = validate_confirm_timeout(request.get_ref().confirm_within_ms)?;
     let document = validate_request(&change, &context).await?;
     let message = request.into_inner();

@@ -70,8 +70,9 @@ implement_service!(
             &self,
             request: Request<v1::PlanRequest>,
         ) -> Result<Response<v1::PlanResponse>, Status> {
-            let context =
+            let mut context =
                 CallContext::for_idempotent_call_by(&request, &request.get_ref().unverified_author);
+            context.is_preview = true;
             let Handles { kernel_reader, allowed_programs, .. } = &self.handles;
             Ok(Response::new(
                 plan::plan_change(kernel_reader, allowed_programs, &context, request.into_inner())

@@ -167,6 +167,8 @@ pub enum CallError {
         /// Whether a leader with a quorum exists now.
         quorum: bool,
     },
+    #[error("the leader did not finish the preview in time")]
+    NoAnswer,
     #[error("the agent is stopping")]
     Stopping,
     #[error("node `{name}` not found")]
@@ -382,7 +384,9 @@ impl CallError {
             | Self::Stopping
             | Self::NoLog { .. }
             | Self::Unreachable { .. } => Code::Unavailable,
-            Self::NotMoved { .. } | Self::SetMoveUnconfirmed { .. } => Code::DeadlineExceeded,
+            Self::NotMoved { .. } | Self::SetMoveUnconfirmed { .. } | Self::NoAnswer => {
+                Code::DeadlineExceeded
+            }
             Self::Internal { .. } => Code::Internal,
             Self::Remote(status) => status.code(),
         }
@@ -412,6 +416,7 @@ impl CallError {
             ),
             Self::Unconfirmed { .. } => Some("`lvsctl history` shows whether it was committed".to_owned()),
             Self::NotLeader | Self::Stopping => Some("try again".to_owned()),
+            Self::NoAnswer => Some("nothing was changed; try again, with a longer --timeout".to_owned()),
             Self::UnknownNode { .. } | Self::Rejected(Rejection::UnknownNode { .. }) => {
                 Some("`lvsctl node list` lists the nodes".to_owned())
             }
@@ -581,6 +586,7 @@ impl CallError {
             | Self::TooManyWatches { .. }
             | Self::Rejected(_)
             | Self::NoTrial
+            | Self::NoAnswer
             | Self::Stopping
             | Self::UnknownNode { .. }
             | Self::UnknownRealServer { .. }

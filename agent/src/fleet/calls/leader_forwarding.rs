@@ -70,6 +70,8 @@ pub(crate) struct CallContext {
     /// Whether the call is idempotent, and may therefore be retried after a broken connection. Otherwise a broken
     /// connection is reported as an unknown outcome.
     pub repeatable: bool,
+    /// Whether the call changes nothing, like a plan or a dry run, so that its outcome is never unknown.
+    pub is_preview: bool,
     /// The feature level that the caller's client has declared.
     pub level: Option<u32>,
     pub deadline: Instant,
@@ -116,6 +118,7 @@ impl CallContext {
             only: grant.only,
             forwarded,
             repeatable,
+            is_preview: false,
             level: version::client_level(metadata),
             deadline: Instant::now() + call_timeout(metadata),
         }
@@ -143,8 +146,21 @@ impl CallContext {
             only: None,
             forwarded: false,
             repeatable: true,
+            is_preview: false,
             level: Some(LEVEL),
             deadline: Instant::now() + DEFAULT_CALL_TIMEOUT,
+        }
+    }
+
+    /// Returns the error that ends the call. `is_unconfirmed` says whether an earlier attempt got no answer.
+    fn final_error(&self, error: CallError, is_unconfirmed: bool) -> CallError {
+        let error = if is_unconfirmed { CallError::Unconfirmed { quorum: true } } else { error };
+        match error {
+            // The agent that has forwarded a call retries it after this error.
+            CallError::Unconfirmed { .. } if self.is_preview && !self.forwarded => {
+                CallError::NoAnswer
+            }
+            error => error,
         }
     }
 
@@ -240,6 +256,7 @@ impl Leader {
     /// - [`CallError::NoQuorum`] if no leader was found in time.
     /// - [`CallError::NotLeader`] if the call was forwarded to this node, which is not the leader.
     /// - [`CallError::Unconfirmed`] if the leader may have started the call, and no retry has settled that.
+    ///   A preview gets [`CallError::NoAnswer`] instead.
     /// - Otherwise the error of `local` or `remote`.
     pub(crate) async fn call<T, L, R>(
         &self,
@@ -256,16 +273,12 @@ impl Leader {
         let mut raft_status = self.raft.status.clone();
         // Whether an earlier attempt may have taken effect.
         let mut unconfirmed = false;
-        let final_error = |error, unconfirmed| match unconfirmed {
-            true => CallError::Unconfirmed { quorum: true },
-            false => error,
-        };
         loop {
             if let Some(non_member) = self.membership.non_member() {
-                return Err(final_error(CallError::NoMember(non_member), unconfirmed));
+                return Err(context.final_error(CallError::NoMember(non_member), unconfirmed));
             }
             if let Some(fault) = self.raft.fault() {
-                return Err(final_error(CallError::NoLog { fault }, unconfirmed));
+                return Err(context.final_error(CallError::NoLog { fault }, unconfirmed));
             }
             let (leader, leading, has_quorum) = {
                 let raft_status = raft_status.borrow_and_update();
@@ -298,7 +311,7 @@ impl Leader {
                 // The idempotency cache would have answered for a committed attempt.
                 Err(error) if error.code() == Code::Aborted => return Err(error),
                 // Any other refusal may be the result of the earlier attempt.
-                Err(error) => return Err(final_error(error, unconfirmed)),
+                Err(error) => return Err(context.final_error(error, unconfirmed)),
                 Ok(response) => return Ok(response),
             }
             let wait = tokio::time::timeout_at(
@@ -306,11 +319,11 @@ impl Leader {
                 raft_status.changed(),
             );
             if matches!(wait.await, Ok(Err(_))) {
-                return Err(final_error(CallError::Stopping, unconfirmed));
+                return Err(context.final_error(CallError::Stopping, unconfirmed));
             }
             if Instant::now() >= retry_deadline {
                 let waited_ms = started_at.elapsed().as_millis();
-                return Err(final_error(CallError::NoQuorum { waited_ms }, unconfirmed));
+                return Err(context.final_error(CallError::NoQuorum { waited_ms }, unconfirmed));
             }
         }
     }
@@ -499,6 +512,20 @@ mod tests {
             forwarded_role(&[(FORWARDED_HEADER, "1"), (ROLE_HEADER, "boss")]),
             Some(OperatorRole::Viewer)
         );
+    }
+
+    #[test]
+    fn unanswered_preview_does_not_claim_that_it_may_take_effect() {
+        let change = CallContext::for_node("lvs-1");
+        let preview = CallContext { is_preview: true, ..change.clone() };
+        let forwarded = CallContext { forwarded: true, ..preview.clone() };
+        let timeout = || CallError::Unconfirmed { quorum: true };
+        let no_quorum = || CallError::NoQuorum { waited_ms: 1 };
+        assert!(matches!(preview.final_error(timeout(), false), CallError::NoAnswer));
+        assert!(matches!(preview.final_error(no_quorum(), true), CallError::NoAnswer));
+        assert!(matches!(preview.final_error(no_quorum(), false), CallError::NoQuorum { .. }));
+        assert!(matches!(forwarded.final_error(timeout(), false), CallError::Unconfirmed { .. }));
+        assert!(matches!(change.final_error(no_quorum(), true), CallError::Unconfirmed { .. }));
     }
 
     #[test]

@@ -121,6 +121,7 @@ fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, S
         CallError::NoQuorum { .. } => ("NO_QUORUM", vec![]),
         CallError::NotLeader => ("NOT_LEADER", vec![]),
         CallError::Unconfirmed { .. } => ("UNCONFIRMED", vec![]),
+        CallError::NoAnswer => ("NO_ANSWER", vec![]),
         CallError::Stopping => ("STOPPING", vec![]),
         CallError::NoLog { .. } => ("NO_LOG", vec![]),
         CallError::UnknownNode { name } | CallError::Rejected(Rejection::UnknownNode { name }) => {
