@@ -45,6 +45,20 @@ async fn lost_response_is_settled_only_by_a_success_or_a_conflict() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn change_whose_plan_times_out_is_made_only_with_consent() {
+    let (_directory, path) = write_temp_file(DOCUMENT);
+    for (options, is_applied) in [("", false), (" --yes --refuse-outage", false), (" --yes", true)]
+    {
+        let fleet = Fleet::start().await;
+        fleet.agent.script.fail::<v1::PlanResponse>(Status::deadline_exceeded("too slow"));
+        let output = fleet.run(&format!("apply -f {path}{options}")).await;
+        assert!(output.stderr.contains("not checked for outages"), "{options}: {}", output.stderr);
+        assert_eq!(output.code, if is_applied { 0 } else { 1 }, "{options}: {}", output.stderr);
+        assert_eq!(fleet.agent.recorded.lock().unwrap().last_apply.is_some(), is_applied);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_command_that_changes_something_admits_an_unknown_outcome() {
     let failing = |reason| start_agent(Behaviour::Fails(Box::new(unavailable(reason))));
     let (unconfirmed, _) = failing("unconfirmed").await;

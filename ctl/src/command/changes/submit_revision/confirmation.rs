@@ -175,7 +175,7 @@ impl ChangeRequest {
         }
     }
 
-    /// Returns `None` if the plan takes too long, and `--refuse-outage` does not insist on one.
+    /// Returns `None` if the plan takes too long, and `--yes` has consented to whatever it would show.
     async fn plan(
         &self,
         client: &Client,
@@ -194,12 +194,17 @@ impl ChangeRequest {
         };
         super::check_request_len(&request)?;
         match client.call(request, async |control, request| control.plan(request).await).await {
-            Err(failure)
-                if failure.exit_code == Exit::TimedOut && !self.change_options.refuse_outage =>
-            {
-                let reason = failure.message;
-                print_stderr(&format!("warning: the change was not checked for outages: {reason}"));
-                Ok(None)
+            Err(failure) if failure.exit_code == Exit::TimedOut => {
+                let message =
+                    format!("the change was not checked for outages: {}", failure.message);
+                if self.change_options.yes && !self.change_options.refuse_outage {
+                    print_stderr(&format!("warning: {message}"));
+                    return Ok(None);
+                }
+                // The exit code of a timeout would mean that the change may have been made.
+                Err(Failure::new(Exit::Failed, message).with_hint(
+                    "nothing was changed; try again with a longer --timeout, or go on without the check with --yes",
+                ))
             }
             result => result.map(Some),
         }
