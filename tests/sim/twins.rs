@@ -1,5 +1,5 @@
 //! Twin runs: one seeded schedule of faults and requests runs with the shortcuts of ADR 0017, and without them. The
-//! shortcuts must do no worse, apart from [`TOLERANCE`] and the trades that the manual lists.
+//! shortcuts must do no worse, apart from [`TOLERANCE`] and the trades that the ADR lists.
 //!
 //! [`pools`] compares with `suspect: false`, [`crate::world::twins`] without confirmations, and
 //! [`second_path::twins`] with a single network.
@@ -135,8 +135,9 @@ fn busy_holder_that_cannot_send_hands_over() {
 
 #[test]
 fn manual_lists_every_trade() {
-    let (_, list) =
-        include_str!("../../docs/reference/failover.md").split_once("## Trades").unwrap();
+    let (_, list) = include_str!("../../docs/adr/0017-hints-and-confirmations.md")
+        .split_once("## Trades")
+        .unwrap();
     let of_second_path = second_path::twins::Trade::ALL.map(second_path::twins::Trade::situation);
     for situation in Trade::ALL.map(Trade::situation).into_iter().chain(of_second_path) {
         assert!(list.contains(&format!("| {situation}")), "{situation}");
