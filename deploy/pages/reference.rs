@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use clap::{Arg, Command};
 use lvsmesh_core::change::preview::{Impact, key_impact};
-use lvsmesh_core::document::{DOCUMENT, Key, Kind, Object};
+use lvsmesh_core::document::{DOCUMENT, Key, Kind, Object, objects};
 use lvsmesh_core::model::text;
 
 const GENERATED_NOTICE: &str = "<!-- Generated: cargo run --bin pages -- --reference . -->";
@@ -15,63 +15,91 @@ pub(crate) fn render_page(preface: &str, body: &str) -> String {
     format!("{GENERATED_NOTICE}\n{preface}{body}")
 }
 
-/// Collapses white space and escapes `|` for a Markdown table cell.
-fn escape_cell(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|")
-}
-
 /// Options that at least this many commands share are described once.
 const SHARED_OPTION_THRESHOLD: usize = 4;
 
-/// Renders the global options, the shared options, and a section for each command.
+/// Sets of options that commands accept only as a whole: a name for the set, and one of its options.
+const OPTION_SETS: [(&str, &str); 3] =
+    [("Change", "confirm-within"), ("Import", "vip-interface"), ("Setup", "track-process")];
+
+/// Renders the global options, the options that commands share, and a section for each command.
 pub(crate) fn render_command_reference(program: &Command) -> String {
     let mut program = program.clone().disable_help_subcommand(true);
     program.build();
     let mut leaves = Vec::new();
     collect_leaf_commands(&program, program.get_name(), &mut leaves);
 
-    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-    for option in leaves.iter().flat_map(|(_, command)| non_global_arguments(command)) {
-        *counts.entry(argument_row(option)).or_default() += usize::from(!option.is_positional());
-    }
-    counts.retain(|_, count| *count >= SHARED_OPTION_THRESHOLD);
-
-    let mut page = String::new();
-    let global: Vec<String> = visible_arguments(&program).map(argument_row).collect();
-    for (title, rows) in [("Options", global), ("Shared options", counts.keys().cloned().collect())]
-    {
-        page += &format!("\n## {title}\n{}", argument_table(&rows));
-    }
-    page += "\n## Commands\n";
+    let mut shared_sections: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut first_command_by_help = BTreeMap::new();
+    let mut commands = String::new();
     for (name, command) in &leaves {
-        let positional = non_global_arguments(command).filter(|argument| argument.is_positional());
-        let synopsis: Vec<String> =
-            [name.clone()].into_iter().chain(positional.map(format_usage)).collect();
+        commands += &format!("\n### {name}\n\n");
+        let positional: Vec<String> = command.get_positionals().map(format_usage).collect();
+        if !positional.is_empty() {
+            commands += &format!("`{name} {}`\n\n", positional.join(" "));
+        }
         let about = command.get_long_about().or_else(|| command.get_about());
         let about = about.map(ToString::to_string).unwrap_or_default();
-        page += &format!("\n### {name}\n\n");
-        if synopsis.len() > 1 {
-            page += &format!("`{}`\n\n", synopsis.join(" "));
+        commands += &format!("{}.\n", about.trim_end().trim_end_matches('.'));
+
+        let (mut own, mut links) = (Vec::new(), Vec::new());
+        for argument in non_global_arguments(command) {
+            let Some((section, label)) = shared_section(argument, &leaves) else {
+                own.push(argument_item(argument));
+                continue;
+            };
+            push_new(shared_sections.entry(section).or_default(), argument_item(argument));
+            push_new(&mut links, format!("[{label}](#{}-options)", section.to_lowercase()));
         }
-        page += &format!("{}.\n", about.trim_end().trim_end_matches('.'));
-        let (shared, own): (Vec<&Arg>, Vec<&Arg>) = non_global_arguments(command)
-            .partition(|argument| counts.contains_key(&argument_row(argument)));
-        page += &argument_table(&own.into_iter().map(argument_row).collect::<Vec<_>>());
-        let help = command
-            .get_after_long_help()
-            .or_else(|| command.get_after_help())
-            .map(ToString::to_string);
-        page.extend(help.map(|text| format!("\n```text\n{}\n```\n", text.trim_end())));
-        if !shared.is_empty() {
-            let names = shared.iter().filter_map(|option| option.get_long());
-            let names: Vec<String> = names.map(|name| format!("`--{name}`")).collect();
-            page += &format!(
-                "\nAlso accepts the [shared options](#shared-options) {}.\n",
-                names.join(", ")
-            );
+        if !own.is_empty() {
+            commands += &format!("\n{}", own.concat());
+        }
+        if !links.is_empty() {
+            commands += &format!("\nAlso accepts {}.\n", links.join(", "));
+        }
+
+        if let Some(help) = command.get_after_long_help().or_else(|| command.get_after_help()) {
+            let help = help.to_string();
+            // The document's reference has the keys.
+            let help = help.split_once("\nKeys (").map_or(help.as_str(), |(examples, _)| examples);
+            let first = *first_command_by_help.entry(help.to_owned()).or_insert(name);
+            commands += &if first == name {
+                format!("\n```text\n{}\n```\n", help.trim_end())
+            } else {
+                format!("\nSee also [`{first}`](#{}).\n", first.replace(' ', "-"))
+            };
         }
     }
-    page
+
+    let global: String = visible_arguments(&program).map(argument_item).collect();
+    let mut page = format!("\n## Options\n\n{global}");
+    for (section, items) in shared_sections {
+        page += &format!("\n## {section} options\n\n{}", items.concat());
+    }
+    format!("{page}\n## Commands\n{commands}")
+}
+
+/// If `option` is described once for several commands, returns that section's name and the text of a link to it.
+fn shared_section(option: &Arg, leaves: &[(String, &Command)]) -> Option<(&'static str, String)> {
+    let long = option.get_long()?;
+    let commands_with = |matches: &dyn Fn(&Arg) -> bool| -> Vec<&String> {
+        let found = leaves.iter().filter(|(_, it)| non_global_arguments(it).any(matches));
+        found.map(|(name, _)| name).collect()
+    };
+    let item = argument_item(option);
+    let users = commands_with(&|it| it.get_long() == Some(long) && argument_item(it) == item);
+    for (set, member) in OPTION_SETS {
+        if users == commands_with(&|it| it.get_long() == Some(member)) {
+            return Some((set, format!("the {} options", set.to_lowercase())));
+        }
+    }
+    (users.len() >= SHARED_OPTION_THRESHOLD).then(|| ("Shared", format!("`--{long}`")))
+}
+
+fn push_new(items: &mut Vec<String>, item: String) {
+    if !items.contains(&item) {
+        items.push(item);
+    }
 }
 
 fn collect_leaf_commands<'a>(
@@ -102,7 +130,7 @@ fn format_usage(argument: &Arg) -> String {
     format!("{short}{argument}").replace(['<', '>'], "")
 }
 
-fn argument_row(argument: &Arg) -> String {
+fn argument_item(argument: &Arg) -> String {
     let help = argument.get_long_help().or_else(|| argument.get_help());
     let help = help.map(ToString::to_string).unwrap_or_default();
     let mut sentences = vec![help.trim_end().trim_end_matches('.').to_owned()];
@@ -124,15 +152,14 @@ fn argument_row(argument: &Arg) -> String {
     if argument.is_required_set() && !argument.is_positional() {
         sentences.push("Required".to_owned());
     }
-    format!("| `{}` | {} |\n", format_usage(argument), escape_cell(&sentences.join(". ")))
+    let text = sentences.join(". ").split_whitespace().collect::<Vec<_>>().join(" ");
+    format!("- `{}`: {text}.\n", format_usage(argument))
 }
 
-fn argument_table(rows: &[String]) -> String {
-    if rows.is_empty() {
-        return String::new();
-    }
-    format!("\n| argument | meaning |\n|---|---|\n{}", rows.concat())
-}
+/// Keys that at least this many maps have in common, such as those for TLS, are described once.
+const SHARED_KEY_THRESHOLD: usize = 3;
+
+const KEY_TABLE_HEADER: &str = "| key | values | default | meaning |\n|---|---|---|---|\n";
 
 /// Renders the reference for the configuration document: a section for each top-level key, with a row per nested key.
 pub(crate) fn render_document_reference() -> String {
@@ -145,7 +172,7 @@ pub(crate) fn render_document_reference() -> String {
             String::new()
         };
         page += &format!(
-            "\n## {}\n\n{limit}| key | values | default | meaning |\n|---|---|---|---|\n{}",
+            "\n## {}\n\n{limit}{KEY_TABLE_HEADER}{}",
             key.name,
             tables.render_rows(&nested_path("", key), object)
         );
@@ -153,6 +180,10 @@ pub(crate) fn render_document_reference() -> String {
     page += &format!(
         "\nNot implemented, and refused by name: {}.\n",
         tables.unimplemented_keys.join(", ")
+    );
+    page += &format!(
+        "\n## Shared keys\n\nThese keys mean the same in every map whose row names them.\n\n{KEY_TABLE_HEADER}{}",
+        tables.shared_rows.concat()
     );
     page + &render_key_impacts()
 }
@@ -201,39 +232,59 @@ fn paths_with_impact(path: &str, object: &Object, impact: Impact) -> Vec<String>
 struct KeyTableRenderer {
     /// The path at which each object type was first described. Later uses refer to that path.
     first_path_by_object_type: BTreeMap<&'static str, String>,
+    shared_rows: Vec<String>,
     unimplemented_keys: Vec<String>,
 }
 
 impl KeyTableRenderer {
     fn render_rows(&mut self, path: &str, object: &'static Object) -> String {
         self.unimplemented_keys.extend(object.planned.iter().map(|key| format!("`{path}.{key}`")));
-        let mut rows = String::new();
+        let (mut rows, prefix) = (String::new(), format!("{path}."));
         for key in object.keys {
-            let nested = key.kind.object();
-            let described_at =
-                nested.and_then(|nested| self.first_path_by_object_type.get(nested.name)).cloned();
-            let values = described_at
-                .as_ref()
-                .map_or_else(|| describe_values(key.kind), |at| format!("as `{at}`"));
-            let values = if key.max_items > 0 {
-                format!("{values}, up to {}", key.max_items)
-            } else {
-                values
-            };
-            let default = if key.required { "required" } else { key.default };
-            rows += &format!(
-                "| `{path}.{}` | {values} | {default} | {} |\n",
-                key.name,
-                escape_cell(key.description)
-            );
-            if let (Some(nested), None) = (nested, described_at) {
-                let path = nested_path(&format!("{path}."), key);
-                rows += &self.render_rows(&path, nested);
-                self.first_path_by_object_type.insert(nested.name, path);
+            let values = describe_values(key.kind);
+            if is_shared(key) {
+                push_new(&mut self.shared_rows, key_row("", key, &values, ""));
+                continue;
             }
+            let Some(nested) = key.kind.object() else {
+                rows += &key_row(&prefix, key, &values, "");
+                continue;
+            };
+            if let Some(first_path) = self.first_path_by_object_type.get(nested.name) {
+                rows += &key_row(&prefix, key, &format!("as `{first_path}`"), "");
+                continue;
+            }
+            let path = nested_path(&prefix, key);
+            rows += &key_row(&prefix, key, &values, &shared_keys_remark(nested));
+            rows += &self.render_rows(&path, nested);
+            self.first_path_by_object_type.insert(nested.name, path);
         }
         rows
     }
+}
+
+fn is_shared(key: &Key) -> bool {
+    let row = |key: &Key| key_row("", key, &describe_values(key.kind), "");
+    let namesakes = objects().flat_map(|object| object.keys).filter(|it| it.name == key.name);
+    namesakes.filter(|it| row(it) == row(key)).count() >= SHARED_KEY_THRESHOLD
+}
+
+/// Returns a sentence that names the shared keys of `object`, if it has any.
+fn shared_keys_remark(object: &Object) -> String {
+    let names: Vec<&str> =
+        object.keys.iter().filter(|it| is_shared(it)).map(|it| it.name).collect();
+    if names.is_empty() {
+        return String::new();
+    }
+    format!(". [Shared keys](#shared-keys): `{}`", names.join("`, `"))
+}
+
+fn key_row(prefix: &str, key: &Key, values: &str, remark: &str) -> String {
+    let limit =
+        if key.max_items > 0 { format!(", up to {}", key.max_items) } else { String::new() };
+    let default = if key.required { "required" } else { key.default };
+    let meaning = key.description.replace('|', "\\|");
+    format!("| `{prefix}{}` | {values}{limit} | {default} | {meaning}{remark} |\n", key.name)
 }
 
 fn nested_path(prefix: &str, key: &Key) -> String {

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use lvsmesh_tests::process::binary_path;
 
-use super::markdown::{code_spans, fenced_blocks, section};
+use super::markdown::{anchors, code_spans, fenced_blocks, section};
 use super::{markdown_pages, read_page, relative_path};
 
 /// Options by command. For example, `lvsctl node remove NAME` has `-y, --yes`.
@@ -71,7 +71,8 @@ fn program_commands(name: &str) -> Commands {
     found
 }
 
-/// Asserts that every option in a command's `--help` is in that command's section or among the global options.
+/// Asserts that every option in a command's `--help` is in that command's section, in a set of options that the section
+/// links to, or among the global options.
 fn assert_options_are_documented(name: &str) {
     let page = read_page(&format!("docs/reference/{name}.md"));
     let global = section(&page, "## Options").expect("the program has options");
@@ -81,9 +82,21 @@ fn assert_options_are_documented(name: &str) {
         let command_section = section(&page, &format!("### {}", words.join(" ")));
         let command_section =
             command_section.unwrap_or_else(|| panic!("`{command}` has no section"));
+        // `Shared options` is not a set: a command names those that it accepts.
+        let sets =
+            page.lines().filter(|line| line.starts_with("## ") && *line != "## Shared options");
+        let sets: String = sets
+            .filter(|heading| {
+                anchors(heading)
+                    .iter()
+                    .any(|anchor| command_section.contains(&format!("(#{anchor})")))
+            })
+            .filter_map(|heading| section(&page, heading))
+            .collect();
         for option in options {
             let long = option.split(' ').find(|word| word.starts_with("--")).unwrap_or(option);
             let listed = global.contains(option)
+                || sets.contains(option)
                 || command_section.contains(option)
                 || command_section.contains(&format!("`{long}`"));
             assert!(listed, "`{command}` lacks {option}");

@@ -174,12 +174,26 @@ fn parse_scalar(text: &str) -> Json {
     serde_json::from_str(text).unwrap_or_else(|_| Json::String(text.to_owned()))
 }
 
+/// Returns a row for each key. A shared key gets one for every map that names it.
 fn reference_rows() -> Vec<Vec<String>> {
     let text = read_page(REFERENCE_PAGE_PATH);
-    ["## fleet", "## vips", "## pools", "## services"]
-        .iter()
-        .flat_map(|heading| table_rows(&text, heading))
-        .collect()
+    let shared_rows = table_rows(&text, "## Shared keys");
+    let mut rows = Vec::new();
+    for heading in ["## fleet", "## vips", "## pools", "## services"] {
+        for row in table_rows(&text, heading) {
+            let shared = row[3].split_once("(#shared-keys)").map_or("", |(_, names)| names);
+            for name in code_spans(shared) {
+                let shared_row = shared_rows.iter().find(|it| it[0] == format!("`{name}`"));
+                let mut shared_row =
+                    shared_row.unwrap_or_else(|| panic!("{name} is not a shared key")).clone();
+                let list = if row[1].starts_with("list") { "[]" } else { "" };
+                shared_row[0] = format!("`{}{list}.{name}`", row[0].trim_matches('`'));
+                rows.push(shared_row);
+            }
+            rows.push(row);
+        }
+    }
+    rows
 }
 
 /// Returns every object type with its path in the document.

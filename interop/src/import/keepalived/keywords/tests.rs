@@ -4,25 +4,46 @@ use super::definition::Availability;
 use super::*;
 use crate::import::report::Outcome;
 
-/// Renders `docs/reference/keepalived.md` from the keyword table.
+/// Collects the values of equal keys, in the order in which the keys first appear.
+fn group<K: PartialEq, V>(pairs: impl Iterator<Item = (K, V)>) -> Vec<(K, Vec<V>)> {
+    let mut groups: Vec<(K, Vec<V>)> = Vec::new();
+    for (key, value) in pairs {
+        match groups.iter_mut().find(|(known, _)| *known == key) {
+            Some((_, values)) => values.push(value),
+            None => groups.push((key, vec![value])),
+        }
+    }
+    groups
+}
+
+/// Renders `docs/reference/keepalived.md` from the keyword table. Keywords that several blocks share are listed once,
+/// and those with the same result and note share a row.
 fn render_reference_page() -> String {
+    let blocks_by_keywords = group(Context::ALL.into_iter().flat_map(|context| {
+        context.keyword_groups().iter().map(move |keywords| (*keywords, context.title()))
+    }));
+    let sections =
+        group(blocks_by_keywords.into_iter().map(|(keywords, blocks)| (blocks, keywords)));
     let mut page = String::from(PREFACE);
-    for context in Context::ALL {
-        page +=
-            &format!("\n### {}\n\n| keyword | result | note |\n|---|---|---|\n", context.title());
-        for keyword in context.keyword_groups().iter().copied().flatten() {
-            let version_suffix = match keyword.supported_versions {
+    for (blocks, keywords) in sections {
+        page += &format!(
+            "\n### {}\n\n| keywords | result | note |\n|---|---|---|\n",
+            blocks.join(", ")
+        );
+        let rows = group(keywords.into_iter().flatten().map(|keyword| {
+            // Nobody has to act on these notes, and the report has them.
+            let note = if keyword.default_outcome == Outcome::Idle { "" } else { keyword.note };
+            let versions = match keyword.supported_versions {
                 Availability::Current => "",
                 Availability::OlderVersionsOnly => " (old)",
                 Availability::NewerVersionsOnly => " (newer)",
                 Availability::ForksOnly => " (fork)",
             };
-            let note = keyword.note.replace('|', "\\|");
-            page += &format!(
-                "| `{}`{version_suffix} | {} | {note} |\n",
-                keyword.name,
-                keyword.default_outcome.label()
-            );
+            ((keyword.default_outcome, note), format!("`{}`{versions}", keyword.name))
+        }));
+        for ((outcome, note), names) in rows {
+            let note = note.replace('|', "\\|");
+            page += &format!("| {} | {} | {note} |\n", names.join(", "), outcome.label());
         }
     }
     page
