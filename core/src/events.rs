@@ -272,7 +272,7 @@ impl fmt::Display for Event {
 }
 
 impl Event {
-    /// Returns the event's `reason` or `target` without secrets. Up to 0.9.0, events have the whole URL of a registry.
+    /// Returns the event's `reason` or `target` without secrets. A stored event may have the whole URL of a registry.
     #[must_use]
     pub fn shown_text(&self, text: &str) -> String {
         let names_registry =

@@ -94,9 +94,9 @@ mod tests {
         let read = |fleet_id, epoch, node| record(dir.path(), fleet_id, epoch, node)?.read();
         record(dir.path(), Some(2), 0, 2).unwrap().write("why".into()).unwrap();
         assert_eq!(read(Some(2), 0, 2).as_deref(), Some("why"));
-        assert_eq!(read(Some(4), 0, 2), None, "after `init` by an earlier release");
-        assert_eq!(read(Some(2), 1, 2), None, "after a recovery by an earlier release");
-        assert_eq!(read(Some(2), 0, 3), None, "after `join` by an earlier release");
+        assert_eq!(read(Some(4), 0, 2), None, "another fleet");
+        assert_eq!(read(Some(2), 1, 2), None, "another epoch");
+        assert_eq!(read(Some(2), 0, 3), None, "another node ID");
         assert!(record(dir.path(), None, 0, 2).is_none());
     }
 

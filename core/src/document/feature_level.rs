@@ -58,7 +58,7 @@ pub fn needs(document: &Document) -> Vec<Need> {
     needs
 }
 
-/// The previous release allows 20 advertised addresses in a group, and in the groups of one virtual router.
+/// Cluster version 10 allows 20 advertised addresses in a group, and in the groups of one virtual router.
 fn large_advert_needs(document: &Document) -> Vec<Need> {
     let (mut needs, mut count_by_router) = (Vec::new(), BTreeMap::new());
     for (index, vip) in document.vips.iter().enumerate().filter(|(_, vip)| !vip.is_routed()) {
@@ -75,7 +75,7 @@ fn large_advert_needs(document: &Document) -> Vec<Need> {
     needs
 }
 
-/// The previous release allows a real server with port 0 only behind a firewall mark or a service on all ports.
+/// Cluster version 10 allows a real server with port 0 only behind a firewall mark or a service on all ports.
 fn shared_pool_need(index: usize, pool: &Pool, ports: &ServicePorts) -> Option<Need> {
     let PoolSource::Listed(listed) = &pool.source else { return None };
     let server = listed.iter().position(|it| it.port == 0)?;

@@ -7,7 +7,7 @@
 
 use super::State;
 
-/// The cluster version of the first release, and of a state that has none recorded.
+/// The lowest cluster version, which is also that of a state that has none recorded.
 pub const FIRST_VERSION: u32 = 2;
 
 /// The cluster version that has no `Finalize` entry. The first delta, audit record or observation raises a fleet to it.
@@ -42,7 +42,7 @@ pub struct Rules {
     /// Snapshots store earlier revisions as deltas. A reader infers the cluster version from that.
     pub stores_deltas: bool,
 
-    // The next three matter only while a node follows a 0.9.0 leader, which does not raise the cluster version.
+    // The next three matter only under a leader at feature level 10, which leaves a lower cluster version in force.
     /// The leader accepts readiness reports per item.
     pub reports_item_readiness: bool,
     /// Voters send probes to each other's lease port, so that missing probes show a broken link.

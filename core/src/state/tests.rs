@@ -346,7 +346,7 @@ fn removed_node_gets_no_traffic_until_it_is_readded_to_a_pool_or_rejoins() {
     fleet.apply_command(apply_document_command(document(&[3, 4]), None));
     fleet.apply_command(admit());
     fleet.apply_command(remove(false));
-    assert!(!has_left(&fleet), "as an older version meant it");
+    assert!(!has_left(&fleet), "a stored entry without the flag keeps its meaning");
 
     fleet.apply_command(admit());
     fleet.apply_command(remove(true));

@@ -112,7 +112,7 @@ async fn forward_plan(
     request: &v1::PlanRequest,
 ) -> Result<v1::PlanResponse, Status> {
     let request = context.request(request.clone());
-    // A 0.9.0 leader does not redact.
+    // A leader at feature level 10 returns secrets unredacted.
     channels.control_client(leader).plan(request).await.map(|it| it.into_inner().redacted())
 }
 

@@ -41,7 +41,7 @@ const PROPOSAL_TIMED_OUT: ProposeError = ProposeError::TimedOut { after: DEFAULT
 const FORWARDED_HEADER: &str = "lvsmesh-forwarded";
 /// Header with the original caller's identity, in UTF-8.
 const AUTHOR_HEADER: &str = "lvsmesh-author-bin";
-/// Header with the original caller's role. Versions that predate roles omit it.
+/// Header with the original caller's role.
 const ROLE_HEADER: &str = "lvsmesh-role";
 /// Header with the original caller's IP address.
 const SOURCE_ADDRESS_HEADER: &str = "lvsmesh-from";
@@ -160,7 +160,7 @@ impl CallContext {
         if let Some(from) = self.from.and_then(|from| from.to_string().parse().ok()) {
             metadata.insert(SOURCE_ADDRESS_HEADER, from);
         }
-        // A 0.9.0 leader would hide document keys from a client below its level.
+        // A leader at feature level 10 would hide document keys from a client below that level.
         version::set_client_level(metadata, self.level.unwrap_or(LEVEL).max(OLDEST));
         propagate::inject(metadata);
         request
@@ -172,8 +172,7 @@ impl CallContext {
 pub(crate) struct ForwardedCaller {
     /// Identity of the caller, as reported by the forwarding agent.
     pub(crate) author: String,
-    /// The caller's role. `Admin` if the forwarding agent predates roles, and `Viewer` if only a later version knows
-    /// the role.
+    /// The caller's role. `Admin` if the forwarding agent names none, and `Viewer` if only a later version knows it.
     pub(crate) role: OperatorRole,
 }
 

@@ -108,7 +108,7 @@ export const directorCard = (fleet, node) =>
   );
 
 export function directorTable(fleet, directors) {
-  // An older agent reports neither its start time nor its tracked items.
+  // A report without a start time does not list the tracked items either.
   const trackedCell = (node) => trackedList(node) || mutedText(node.reachable && node.started ? "none" : "unknown");
   const columns = [
     ["State", (node) => [stateLabel(fleet, node), reasonLine(fleet, node)]],

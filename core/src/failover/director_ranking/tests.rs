@@ -179,7 +179,11 @@ fn director_with_fewer_failing_tracked_items_ranks_higher() {
     assert!(with_failing(2).deficit(&with_failing(1), 1).is_some());
     assert_eq!(with_failing(1).deficit(&with_failing(2), 1), None);
     assert_eq!(with_failing(2).deficit(&with_failing(2), 1), None);
-    assert_eq!(with_failing(2).deficit(&with_failing(0), 1), None, "an older agent does not count");
+    assert_eq!(
+        with_failing(2).deficit(&with_failing(0), 1),
+        None,
+        "a report without the number does not count"
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Keeps placeholders for secrets out of the fleet's document. A 0.9.0 agent would store them.
+//! Keeps placeholders for secrets out of the fleet's document. An agent at feature level 10 would store them.
 
 use lvsmesh_core::document::secrets::placeholder_faults;
 use lvsmesh_core::model::Document;

@@ -1,5 +1,4 @@
-//! A snapshot file that an earlier release has saved for an older client. Its body is only an excerpt that this client
-//! could decode, and its header has the complete state.
+//! A stored form of the snapshot file, whose header has the complete state and whose body is only an excerpt.
 
 use crate::internal::v1::SnapshotHeader;
 

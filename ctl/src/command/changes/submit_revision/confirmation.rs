@@ -40,7 +40,7 @@ impl ChangeRequest {
         let base = base.or(fetched.as_ref()).filter(|_| counts_removals);
         let removals = base.map(|it| RemovalCounts::between(&it.document, &self.document));
         let removals = removals.unwrap_or_default();
-        // A 0.9.0 leader reports no cluster version, and its probes can overload the real servers.
+        // A leader at feature level 10 reports no cluster version, and its probes can overload the real servers.
         let can_try = base.is_some_and(|it| it.cluster_version > 0);
         // Trying takes seconds, in which the next conflict would arise.
         let is_retry = options.was_tried.load(Ordering::Relaxed);
