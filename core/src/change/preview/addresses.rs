@@ -169,7 +169,7 @@ impl<'a> Outlook<'a> {
         }
         if let Some(stranded) = subject.filter(|it| self.leaves_its_subnet(it, old, new)) {
             let cause = format!(
-                "moves to {}, but its subnet is only on {}, so clients there get no answer to ARP or NDP",
+                "moves to {}, but its subnet is only on {}, so clients there cannot find its holder",
                 new.interface, old.interface
             );
             return vec![stranded.effect(Impact::Outage, &cause)];
@@ -245,9 +245,10 @@ impl<'a> Outlook<'a> {
         Some(format!("is forced to move to {name}, where {reason}"))
     }
 
-    /// Whether the agent stops answering for `address` on the only interface that has its subnet, on every director.
+    /// Whether `address` leaves the only interface that has its subnet, on every director. The kernel may go on
+    /// answering ARP there for an address of another interface, but nothing announces a failover.
     fn leaves_its_subnet(&self, address: IpAddr, old: &Vip, new: &Vip) -> bool {
-        if new.attach != Attach::Responder || old.is_routed() || old.interface == new.interface {
+        if old.is_routed() || old.interface == new.interface {
             return false;
         }
         let is_left = |interfaces: &Vec<OwnInterface>| {

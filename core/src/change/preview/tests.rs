@@ -360,7 +360,7 @@ fn forced_move_from_passing_to_failing_tracked_items_is_an_outage() {
 }
 
 #[test]
-fn responder_that_leaves_the_only_interface_with_its_subnet_is_an_outage() {
+fn address_that_leaves_the_only_interface_with_its_subnet_is_an_outage() {
     let is_outage = |attach, eth0: &str, eth1: &str| {
         let interface = |name: &str, address: &str| OwnInterface {
             names: vec![name.to_owned()],
@@ -376,7 +376,7 @@ fn responder_that_leaves_the_only_interface_with_its_subnet_is_an_outage() {
     };
     let [inside, outside] = ["192.0.2.1/24", "10.0.0.1/24"];
     assert!(is_outage(Attach::Responder, inside, outside));
-    assert!(!is_outage(Attach::Address, inside, outside));
+    assert!(is_outage(Attach::Address, inside, outside));
     assert!(!is_outage(Attach::Responder, inside, inside));
     assert!(!is_outage(Attach::Responder, outside, inside));
     assert!(!is_outage(Attach::Responder, outside, outside));
