@@ -1,7 +1,7 @@
 //! With a document that sets nothing, work on a director breaks no connection. The benchmark `year` has more cases.
 
-use lvsmesh_tests::document::{LVS_1, LVS_2};
-use lvsmesh_tests::year::{FleetSite, Losses, Operation};
+use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
+use lvsmesh_tests::year::{FleetSite, Losses, Operation, Site as _};
 
 #[test]
 fn default_document_keeps_every_connection_and_balances_by_weight() {
@@ -22,4 +22,19 @@ fn default_document_keeps_every_connection_and_balances_by_weight() {
     }
     let shares = site.shares(10_000);
     assert!(shares.values().all(|it| (85..=115).contains(it)), "{shares:?}");
+}
+
+/// The next director knows only the hash, so a connection that an old entry has led elsewhere would break there.
+#[test]
+fn client_that_reuses_its_port_after_a_drain_gets_the_server_of_the_hash() {
+    const PORTS: std::ops::Range<u16> = 20_000..20_040;
+    let mut site = FleetSite::start(false);
+    site.wait_until_ready();
+    let hashed = site.servers_by_port(PORTS);
+    site.set_drained(RS_1.0, true);
+    site.fleet.wait_until_converged();
+    assert_ne!(site.servers_by_port(PORTS), hashed);
+    site.set_drained(RS_1.0, false);
+    site.wait_until_ready();
+    assert_eq!(site.servers_by_port(PORTS), hashed);
 }

@@ -374,7 +374,8 @@ fn connection_loss_warnings(document: &Document) -> Vec<String> {
     let lost = unkept_services(document);
     let remedy = match ipvs.connections {
         Connections::Drop => {
-            "to keep them, run `lvsctl fleet set ipvs.connections=` and then `lvsctl service set NAME scheduler=`"
+            "to keep them, run `lvsctl fleet set ipvs.connections=` (after `lvsctl upgrade finalize`, in an upgraded \
+             fleet) and then `lvsctl service set NAME scheduler=`"
         }
         Connections::Keep | Connections::Auto => {
             "without the scheduler `mh`, they need `fleet.ipvs.sync`"

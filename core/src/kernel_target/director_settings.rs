@@ -30,6 +30,9 @@ use crate::state::State;
 const ROUTED_SYSCTLS: [(&str, i64); 3] =
     [("sloppy_tcp", 1), ("sloppy_sctp", 1), ("schedule_icmp", 1)];
 
+/// The `conn_reuse_mode` with which a SYN is scheduled anew, although the director has seen only the client's FIN.
+const RESCHEDULE_AFTER_FIN: i64 = 3;
+
 /// Sync each connection immediately, then every 10 s while it has traffic. By default the kernel repeats a connection
 /// only every 50 packets, so a quiet one would not reach a director that has rebooted.
 const TIMED_SYNC_SYSCTLS: [(&str, i64); 2] = [("sync_period", 0), ("sync_refresh_period", 10)];
@@ -198,6 +201,13 @@ fn settings_from_document(document: &Document, roles: &GroupRoles) -> DirectorSe
     };
     for name in sloppy {
         sysctls.entry(name).or_insert(1);
+    }
+    // The kernel would give a client that reuses a closed port the real server of its old entry. After a drain or a
+    // failure, that is not where the next director's hash sends it. With conntrack, rescheduling would drop the SYN.
+    let has_conntrack =
+        sysctls.get("conntrack") == Some(&1) || document.services.iter().any(|it| it.source_nat);
+    if !sloppy.is_empty() && ipvs.sync.is_none() && !has_conntrack {
+        sysctls.entry("conn_reuse_mode").or_insert(RESCHEDULE_AFTER_FIN);
     }
     if let Some(threshold) = sync_threshold(keep_connections && ipvs.sync.is_some(), &sysctls) {
         sysctls.entry("sync_threshold").or_insert(threshold);

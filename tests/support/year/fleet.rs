@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Range;
 use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use socket2::{Domain, Socket, Type};
 
-use super::traffic::PORT;
+use super::traffic::{PORT, ask_from_port};
 use super::{Pool, RS_3, Site, create_lab, usual_pool};
 use crate::cluster::RS_2;
-use crate::document::{FLEET, RS_1, VIP};
+use crate::document::{CLIENT, FLEET, RS_1, VIP};
 use crate::fleet::Options;
 use crate::{Fleet, Lab, eventually};
 
@@ -66,6 +67,14 @@ services:
 
     fn holder(&self) -> Option<String> {
         Some(self.fleet.ctl.status()?.vips.first()?.holder.clone()).filter(|it| !it.is_empty())
+    }
+
+    /// Connects once from each port, which is free again afterwards. Returns the last octet of each real server.
+    #[must_use]
+    pub fn servers_by_port(&self, ports: Range<u16>) -> Vec<u8> {
+        self.fleet.lab.run_on(CLIENT.0, "echo 0 >/proc/sys/net/ipv4/tcp_max_tw_buckets");
+        let ask = || ports.map(ask_from_port).collect::<std::io::Result<_>>();
+        self.fleet.client().namespace.run_inside(ask).expect("the service works")
     }
 
     /// Starts `count` connections. Returns each real server's share of them, in per cent of its share by weight.

@@ -3,11 +3,13 @@
 //! The server answers `?` with the last octet of its address. After `d` it also sends zeros, and it ignores zeros.
 
 use std::io::{self, Read as _, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
+
+use socket2::{Domain, Socket, Type};
 
 use crate::document::VIP;
 use crate::lab::Node;
@@ -73,6 +75,20 @@ fn connect_and_ask() -> io::Result<(TcpStream, u8)> {
     connection.write_all(b"?")?;
     let server = read_answer(&connection, Instant::now() + PATIENCE)?;
     Ok((connection, server))
+}
+
+/// Opens and closes a connection from `port`. Returns the last octet of its real server's address.
+pub(super) fn ask_from_port(port: u16) -> io::Result<u8> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)).into())?;
+    socket.connect_timeout(&SocketAddr::new(VIP.into(), PORT).into(), PATIENCE)?;
+    let (mut connection, deadline) = (TcpStream::from(socket), Instant::now() + PATIENCE);
+    connection.write_all(b"?")?;
+    let server = read_answer(&connection, deadline)?;
+    connection.shutdown(Shutdown::Write)?;
+    connection.read_to_end(&mut Vec::new())?;
+    Ok(server)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -53,6 +53,21 @@ fn sloppy_tcp_is_set_only_while_a_tcp_service_hashes() {
 }
 
 #[test]
+fn reused_ports_are_rescheduled_if_only_the_hash_keeps_connections() {
+    let mode = |change: fn(&mut Document)| {
+        let mut document = hashed_document();
+        change(&mut document);
+        sysctl(&plan(document, LVS_1, &Holdings::default()), "conn_reuse_mode")
+    };
+    assert_eq!(mode(|_| {}), Some(Want::Exactly(3)));
+    assert_eq!(mode(|it| *it = with_sync(it.clone())), None);
+    assert_eq!(mode(|it| it.fleet.ipvs.connections = Connections::Drop), None);
+    assert_eq!(mode(|it| it.fleet.ipvs.sysctls.values = [("conntrack", 1)].into()), None);
+    let own = mode(|it| it.fleet.ipvs.sysctls.values = [("conn_reuse_mode", 0)].into());
+    assert_eq!(own, Some(Want::Exactly(0)));
+}
+
+#[test]
 fn quiet_connections_are_synchronized_by_time_unless_the_document_decides() {
     let timing = |change: fn(&mut Ipvs)| {
         let mut document = synced_document();

@@ -203,7 +203,7 @@ impl ChangeRequest {
                 }
                 // The exit code of a timeout would mean that the change may have been made.
                 Err(Failure::new(Exit::Failed, message).with_hint(
-                    "nothing was changed; try again with a longer --timeout, or go on without the check with --yes",
+                    "nothing was changed; try a longer --timeout. --yes without --refuse-outage goes on unchecked",
                 ))
             }
             result => result.map(Some),
