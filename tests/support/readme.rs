@@ -1,4 +1,4 @@
-//! The example in the section "Install and run" of `README.md`.
+//! The example in the section "Set up a load balancer" of `README.md`.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ impl Example {
     pub fn read() -> Self {
         let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md"))
             .expect("the tests are in the tree");
-        let section = readme.split("\n## ").find(|it| it.starts_with("Install and run\n"));
+        let section = readme.split("\n## ").find(|it| it.starts_with("Set up a load balancer\n"));
         let section = section.expect("the README says how to install");
         let blocks: Vec<(&str, &str)> =
             section.split("```").skip(1).step_by(2).filter_map(|it| it.split_once('\n')).collect();

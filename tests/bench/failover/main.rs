@@ -182,6 +182,8 @@ const PAIR_PHASES: &[Phase] = &[
         ],
     ),
     PAUSES,
+    ("relaxed", &[(Event::Silent, "1", Some(0.5))]),
+    ("wan", &[(Event::Silent, "1", Some(1.0))]),
 ];
 
 fn build_lab() -> Lab {

@@ -24,9 +24,10 @@ fn read_doc(name: &str) -> String {
 fn readme_commands_install_and_run_a_fleet() {
     let example = Example::read();
     let commands = [example.setup_commands.as_str(), example.apply_commands.as_str()];
-    // All other commands must be scripts, which `tests/tidy` checks.
+    // All other commands must be the floating IP guide's, which its test runs, or scripts, which `tests/tidy` checks.
+    let guide = fenced_blocks(&read_doc("docs/guides/floating-ip.md"), Some("sh"));
     let all = fenced_blocks(&read_doc("README.md"), Some("sh"));
-    let all = all.into_iter().filter(|block| !commands.contains(&block.as_str()));
+    let all = all.into_iter().filter(|it| !commands.contains(&it.as_str()) && !guide.contains(it));
     let others: Vec<String> = all
         .flat_map(|block| block.lines().map(str::to_owned).collect::<Vec<_>>())
         .filter(|line| !line.starts_with("deploy/") && !line.starts_with("tests/"))
