@@ -38,3 +38,12 @@ fn client_that_reuses_its_port_after_a_drain_gets_the_server_of_the_hash() {
     site.wait_until_ready();
     assert_eq!(site.servers_by_port(PORTS), hashed);
 }
+
+#[test]
+fn holder_that_is_a_real_server_hands_over_its_nat_connections() {
+    let mut site = FleetSite::start(true);
+    for operation in [Operation::Move(LVS_2.0), Operation::DaemonCrash(LVS_2.0)] {
+        let losses = operation.measure(&mut site, 30);
+        assert_eq!((losses.broken_busy, losses.broken_idle), (0, 0), "{operation:?}");
+    }
+}

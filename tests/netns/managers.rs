@@ -34,7 +34,7 @@ fn assert_directors_keep_serving(manager: Manager, addressing: Addressing, relea
         perform_on("the standby", &[standby]);
         assert_eq!(fleet.holder_and_standby(), (holder, standby), "{operation:?}");
         assert_eq!(fleet.holder_objects(standby), "", "{operation:?}");
-        assert_eq!(fleet.holder_objects(holder).lines().count(), 4, "{operation:?}");
+        assert_eq!(fleet.holder_objects(holder).lines().count(), 5, "{operation:?}");
         // As a configuration management tool does. Neither director can then take over from the other.
         perform_on("both", &[holder, standby]);
     }

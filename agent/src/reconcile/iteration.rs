@@ -22,8 +22,8 @@ use lvsmesh_core::kernel_diff::hash_schedulers::{
 };
 use lvsmesh_core::kernel_diff::ip_forwarding::follows_routes;
 use lvsmesh_core::kernel_diff::{
-    Action, Extent, NodePlan, Observed, Op, Owned, Plan, ServiceKey, arp_fault, diff_within,
-    real_server_fault,
+    Action, Extent, Method, NodePlan, Observed, Op, Owned, Plan, ServiceKey, VirtualService,
+    arp_fault, diff_within, real_server_fault,
 };
 use lvsmesh_core::kernel_target::{Change, IncrementalPlanner, Interfaces};
 use lvsmesh_core::kernel_target::{
@@ -290,6 +290,11 @@ impl<K: Kernel> RoundRunner<K> {
         let is_full_read =
             depth == ReadDepth::FullTable || !scope.ipvs || self.table_cache.is_empty();
         let outcome = self.run_pass(state, member, holdings, &scope, depth).await?;
+        // An operation can make another one possible: a return route needs its gateway to have left this machine.
+        // A report in between would call the node unready, and the directors would end its connections.
+        if outcome.failures.is_empty() && !outcome.remaining_diff.ops.is_empty() {
+            return self.run_pass(state, member, holdings, &scope, depth).await;
+        }
         if is_full_read || !outcome.has_new_failure {
             return Ok(outcome);
         }
@@ -321,11 +326,8 @@ impl<K: Kernel> RoundRunner<K> {
         if let Some(guard) = &self.guard {
             // Register before the first operation. The table of a director that is not a real server should outlive its
             // agent.
-            let services = if is_dual_role {
-                non_routed_services(&work.record, plan)
-            } else {
-                BTreeSet::new()
-            };
+            let services =
+                if is_dual_role { services_to_remove(&work.record, plan) } else { BTreeSet::new() };
             guard.set_services_to_remove(&services, &self.handed_over.unchanged);
         }
         let resting_actions = self.resting_weight_actions(&compared_services, &observed, plan);
@@ -433,7 +435,7 @@ impl<K: Kernel> RoundRunner<K> {
     fn commit_ownership(&mut self, settled: &Owned, is_dual_role: bool) -> Result<(), String> {
         self.persist_ownership(settled)?;
         if let Some(guard) = self.guard.as_ref().filter(|_| is_dual_role) {
-            let services = non_routed_services(settled, &self.planner.plan());
+            let services = services_to_remove(settled, &self.planner.plan());
             guard.set_services_to_remove(&services, &self.handed_over.unchanged);
         }
         Ok(())
@@ -577,9 +579,14 @@ fn acts_in_both_roles(member: &Member, plan: &NodePlan) -> bool {
     member.is_director() && (member.is_real_server() || !plan.real_server.addresses.is_empty())
 }
 
-/// Returns the owned services except those of routed groups, which keep forwarding if the agent dies.
-fn non_routed_services(owned: &Owned, plan: &NodePlan) -> BTreeSet<ServiceKey> {
-    &owned.services - &plan.director.routed_services().copied().collect()
+/// Returns the owned services that a dual-role node must lose if its agent dies. Those of routed groups keep
+/// forwarding. Those with only NAT cannot cause a loop, and must go on translating the replies that still arrive.
+fn services_to_remove(owned: &Owned, plan: &NodePlan) -> BTreeSet<ServiceKey> {
+    let has_only_nat = |it: &VirtualService| {
+        !it.destinations.is_empty() && it.destinations.values().all(|it| it.method == Method::Masq)
+    };
+    let with_nat = plan.table.iter().filter(|(_, it)| has_only_nat(it)).map(|(key, _)| key);
+    &owned.services - &plan.director.routed_services().chain(with_nat).copied().collect()
 }
 
 /// Returns why the VIP group cannot be claimed on its interface, if there is a reason.

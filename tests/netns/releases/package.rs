@@ -241,12 +241,10 @@ fn real_server_is_drained_on_reboot_but_not_on_restart_or_upgrade() {
     wait_for_success(site.machine(LVS_1.0), "the fleet answers", "lvsctl history");
     assert_eq!(site.machine(LVS_1.0).run_ok(drains).trim(), "0");
 
-    let is_drained = |site: &Site, reason: &str| {
-        let status = site.machine(LVS_1.0).run("lvsctl status").stdout;
-        String::from_utf8_lossy(&status).contains(reason)
-    };
+    let status = |site: &Site| site.machine(LVS_1.0).run_ok("lvsctl status || true");
+    let is_drained = |site: &Site, reason: &str| status(site).contains(reason);
     let shutdown_reason = "drained by local/rs-1: the machine is shutting down";
-    site.reboot(RS_1.0, |site| assert!(is_drained(site, shutdown_reason), "while it is down"));
+    site.reboot(RS_1.0, |site| assert!(is_drained(site, shutdown_reason), "{}", status(site)));
     let audit_log = site.machine(RS_1.0).run_ok("cat /root/known");
     assert!(audit_log.contains("drain rs-1: the machine is shutting down"), "{audit_log}");
     eventually("it is taken back", Duration::from_secs(60), || {

@@ -2,6 +2,7 @@
 //!
 //! The server answers `?` with the last octet of its address. After `d` it also sends zeros, and it ignores zeros.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use socket2::{Domain, Socket, Type};
 
 use crate::document::VIP;
 use crate::lab::Node;
+use crate::timing::log_line;
 
 pub(super) const PORT: u16 = 80;
 
@@ -185,13 +187,22 @@ impl Clients {
         let asked: Vec<_> = tested.map(|it| (it, ask(it))).collect();
         let deadline = Instant::now() + PATIENCE;
         let mut losses = Losses { long: asked.len(), ..Losses::default() };
+        let mut causes = BTreeMap::<String, usize>::new();
         for (connection, sent) in asked {
             let answer = sent.and_then(|()| read_answer(&connection.stream, deadline));
-            let is_broken = usize::from(answer.ok() != Some(connection.server));
-            match connection.kind {
-                Kind::Idle => losses.broken_idle += is_broken,
-                Kind::Download | Kind::Upload => losses.broken_busy += is_broken,
+            if answer.as_ref().ok() == Some(&connection.server) {
+                continue;
             }
+            match connection.kind {
+                Kind::Idle => losses.broken_idle += 1,
+                Kind::Download | Kind::Upload => losses.broken_busy += 1,
+            }
+            let Connection { kind, server, .. } = connection;
+            let cause = format!("{kind:?} to .{server}: {:?}", answer.map_err(|it| it.kind()));
+            *causes.entry(cause).or_default() += 1;
+        }
+        for (cause, count) in causes {
+            log_line(&format!("broken: {count} times {cause}"));
         }
         let short = self.short_connections.join().expect("the client does not panic");
         Losses {
