@@ -243,7 +243,7 @@ fn real_server_is_drained_on_reboot_but_not_on_restart_or_upgrade() {
 
     let status = |site: &Site| site.machine(LVS_1.0).run_ok("lvsctl status || true");
     let is_drained = |site: &Site, reason: &str| status(site).contains(reason);
-    let shutdown_reason = "drained by local/rs-1: the machine is shutting down";
+    let shutdown_reason = "drained and closed by local/rs-1: the machine is shutting down";
     site.reboot(RS_1.0, |site| assert!(is_drained(site, shutdown_reason), "{}", status(site)));
     let audit_log = site.machine(RS_1.0).run_ok("cat /root/known");
     assert!(audit_log.contains("drain rs-1: the machine is shutting down"), "{audit_log}");
