@@ -256,7 +256,7 @@ fn real_server_is_drained_on_reboot_but_not_on_restart_or_upgrade() {
     site.reboot(RS_1.0, |_| ());
     let done = "systemctl show --property SubState lvs-drain | grep -q exited";
     wait_for_success(site.machine(RS_1.0), "it is up and ready", done);
-    assert!(is_drained(&site, "drained by local/lvs-1: bad disk"));
+    assert!(is_drained(&site, "drained and closed by local/lvs-1: bad disk"));
 
     // The machine still shuts down when no director is reachable to record the drain.
     for name in [LVS_1.0, LVS_2.0] {
