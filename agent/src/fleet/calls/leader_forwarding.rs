@@ -155,12 +155,11 @@ impl CallContext {
     /// Returns the error that ends the call. `is_unconfirmed` says whether an earlier attempt got no answer.
     fn final_error(&self, error: CallError, is_unconfirmed: bool) -> CallError {
         let error = if is_unconfirmed { CallError::Unconfirmed { quorum: true } } else { error };
-        match error {
-            // The agent that has forwarded a call retries it after this error.
-            CallError::Unconfirmed { .. } if self.is_preview && !self.forwarded => {
-                CallError::NoAnswer
-            }
-            error => error,
+        // The agent that has forwarded a call needs the original error, after which it retries.
+        let has_no_effect = self.is_preview && !self.forwarded;
+        match has_no_effect && matches!(error, CallError::Unconfirmed { .. }) {
+            true => CallError::NoAnswer,
+            false => error,
         }
     }
 
