@@ -152,9 +152,17 @@ fn argument_item(argument: &Arg) -> String {
     if argument.is_required_set() && !argument.is_positional() {
         sentences.push("Required".to_owned());
     }
-    let text = sentences.join(". ").split_whitespace().collect::<Vec<_>>().join(" ");
-    format!("- `{}`: {text}.\n", format_usage(argument))
+    let mut item = format!("- `{}`:", format_usage(argument));
+    for word in format!("{}.", sentences.join(". ")).split_whitespace() {
+        let line_len = item.lines().last().map_or(0, str::len);
+        item += if line_len + word.len() < MAX_LINE_LEN { " " } else { "\n  " };
+        item += word;
+    }
+    item + "\n"
 }
+
+/// The width of the manual's lines.
+const MAX_LINE_LEN: usize = 120;
 
 /// Keys that at least this many maps have in common, such as those for TLS, are described once.
 const SHARED_KEY_THRESHOLD: usize = 3;
