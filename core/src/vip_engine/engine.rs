@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::context::Context;
 use super::effect::Effect;
 use super::group::{Group, pace_surveys};
-use super::groups::Groups;
+use super::groups::{Groups, Tick};
 use super::input::{GroupId, Input, Link};
 use super::named_set::NamedSets;
 use super::pacing::Pacing;
@@ -153,9 +153,9 @@ impl Engine {
                         .other_directors
                         .difference(&other_directors)
                         .any(|id| !peers.is_known(*id));
-                    self.groups
-                        .values_mut()
-                        .for_each(|group| group.on_directors_changed(has_lost_unknown));
+                    for (_, group) in self.groups.iter_mut() {
+                        group.on_directors_changed(has_lost_unknown);
+                    }
                 }
                 let set = &mut self.settings.default_set;
                 (set.policy, set.rank, set.other_directors) = (policy, rank, other_directors);
@@ -303,7 +303,7 @@ impl Engine {
             if let lease::Input::Voters(voters) = &input { Some(voters.clone()) } else { None };
         self.step_lease(now, input, out);
         if is_leader_heard {
-            self.step_fallbacks(now, FallbackInput::Contact, out);
+            self.hear_leader(now, FallbackInput::Contact, out);
         }
         if let Some(voters) = voters {
             self.settings.voters = voters;
@@ -380,7 +380,7 @@ impl Engine {
     fn run_timers(&mut self, now: Mono, polled_at: Mono, out: &mut Vec<Effect>) {
         self.step_lease(now, lease::Input::Timer, out);
         if std::mem::take(&mut self.have_groups_changed) {
-            pace_surveys(&mut self.groups);
+            pace_surveys(self.groups.iter_mut().map(|(_, group)| group));
             self.index_shared_routers();
             self.settings.vips =
                 self.groups().flat_map(|it| &it.vip().addresses).copied().collect();
@@ -396,13 +396,10 @@ impl Engine {
             Some(_) => Some(FallbackInput::Contact),
             None => self.tenure.is_unleased_table_ready().then_some(FallbackInput::Ready),
         };
-        for (id, group) in self.groups.iter_mut() {
-            let context = &mut Context { now, settings: &self.settings, id: *id, out };
-            group.record_poll(polled_at, context);
-            if let Some(input) = lease_input.filter(|_| group.is_in_default_set()) {
-                group.step_fallback(input, context);
-            }
-        }
+        let tick = Tick { now, polled_at, lease_input };
+        self.groups.tick(tick, |id, group| {
+            group.on_tick(tick, &mut Context { now, settings: &self.settings, id, out });
+        });
         self.run_named_set_timers(now, polled_at, out);
         self.run_group_timers(now, out);
     }
@@ -412,11 +409,7 @@ impl Engine {
         if self.groups.overview().deadline.is_none_or(|deadline| now < deadline) {
             return;
         }
-        let in_turn =
-            self.groups.range(self.next_group..).chain(self.groups.range(..self.next_group));
-        let due =
-            in_turn.filter(|(_, group)| group.deadline().is_some_and(|deadline| deadline <= now));
-        let due: Vec<GroupId> = due.map(|(id, _)| *id).take(MAX_GROUPS_PER_STEP).collect();
+        let due = Vec::from_iter(self.groups.due(now, self.next_group).take(MAX_GROUPS_PER_STEP));
         let may_others_be_due = due.len() == MAX_GROUPS_PER_STEP;
         let mut pacing = std::mem::take(&mut self.pacing);
         pacing.begin_step();
@@ -430,14 +423,11 @@ impl Engine {
         self.pacing = pacing;
     }
 
-    /// Passes an input that concerns the lease to the groups of the default set.
-    pub(super) fn step_fallbacks(
-        &mut self,
-        now: Mono,
-        input: FallbackInput,
-        out: &mut Vec<Effect>,
-    ) {
-        self.for_each_default_group(now, out, |group, context| group.step_fallback(input, context));
+    /// Passes a sign of a leader, which is `Asked` or `Contact`, to the groups of the default set.
+    pub(super) fn hear_leader(&mut self, now: Mono, input: FallbackInput, out: &mut Vec<Effect>) {
+        for (id, group) in self.groups.iter_mut().filter(|(_, group)| group.is_in_default_set()) {
+            group.hear_leader(input, &mut Context { now, settings: &self.settings, id: *id, out });
+        }
     }
 
     pub(super) fn for_each_default_group(

@@ -1,23 +1,42 @@
-//! The engine's groups, and what a step needs to know of all of them.
+//! The engine's groups, arranged so that a step works only on those that it concerns.
 //!
-//! Most inputs change no group, so the groups are visited for an [`Overview`] only after one may have changed. It
-//! cannot be out of date: it depends on nothing but the groups, not even on the time, and every mutable borrow of them
-//! discards it.
+//! Every mutable borrow of a group passes through here, which keeps two shortcuts exact:
+//!
+//! - The [`Overview`] of a group is computed again only after a borrow. It depends on nothing but the group, not even
+//!   on the time.
+//! - A group *rests* while a [`Tick`] would only advance its timestamps. It gets the last tick before the next borrow.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
-use std::ops::{Deref, DerefMut};
 
 use super::group::{Group, GroupState};
 use super::input::GroupId;
 use crate::time::Mono;
+use crate::vrrp::no_quorum_fallback::Input as FallbackInput;
 
 #[derive(Debug, Default)]
 pub(super) struct Groups {
-    by_id: BTreeMap<GroupId, Group>,
+    entries: BTreeMap<GroupId, Entry>,
     overview: OnceCell<Overview>,
-    #[cfg(test)]
-    discarded_overviews: usize,
+    last_tick: Tick,
+}
+
+#[derive(Debug)]
+struct Entry {
+    /// Boxed, so that a pass over the other fields reads little memory.
+    group: Box<Group>,
+    overview: OnceCell<Overview>,
+    is_resting: bool,
+}
+
+/// What every timer tells the groups.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Tick {
+    pub(super) now: Mono,
+    /// All packets from before this time have been received.
+    pub(super) polled_at: Mono,
+    /// The state of the lease, for the groups of the default set.
+    pub(super) lease_input: Option<FallbackInput>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -48,57 +67,117 @@ impl DefaultSet {
     pub(super) fn may_have_other_unleased_holder(&self, now: Mono) -> bool {
         now < self.listening_until || self.has_rival(now)
     }
+}
 
-    fn add(&mut self, group: &Group) {
-        self.is_held_without_lease |= group.is_held_without_lease();
-        self.is_probing |= group.state() == GroupState::Probing;
-        self.is_about_to_claim |= group.is_about_to_claim();
-        self.rival_until = self.rival_until.max(group.rival_until().unwrap_or_default());
-        self.listening_until =
-            self.listening_until.max(group.listens_for_rivals_until().unwrap_or_default());
+impl Overview {
+    fn of(group: &Group) -> Self {
+        let deadline = group.deadline();
+        if !group.is_in_default_set() {
+            return Self { deadline, holds_named_set: group.counts_as_held(), ..Self::default() };
+        }
+        let default_set = DefaultSet {
+            is_held_without_lease: group.is_held_without_lease(),
+            is_probing: group.state() == GroupState::Probing,
+            is_about_to_claim: group.is_about_to_claim(),
+            rival_until: group.rival_until().unwrap_or_default(),
+            listening_until: group.listens_for_rivals_until().unwrap_or_default(),
+        };
+        Self { deadline, holds_named_set: false, default_set }
+    }
+
+    fn merge(mut self, other: &Self) -> Self {
+        if let Some(at) = other.deadline {
+            self.deadline = Some(self.deadline.map_or(at, |it| it.min(at)));
+        }
+        self.holds_named_set |= other.holds_named_set;
+        let (set, other) = (&mut self.default_set, &other.default_set);
+        set.is_held_without_lease |= other.is_held_without_lease;
+        set.is_probing |= other.is_probing;
+        set.is_about_to_claim |= other.is_about_to_claim;
+        set.rival_until = set.rival_until.max(other.rival_until);
+        set.listening_until = set.listening_until.max(other.listening_until);
+        self
+    }
+}
+
+impl Entry {
+    fn overview(&self) -> &Overview {
+        self.overview.get_or_init(|| Overview::of(&self.group))
+    }
+
+    fn wake(&mut self, last_tick: Tick) -> &mut Group {
+        if std::mem::take(&mut self.is_resting) {
+            self.group.catch_up(last_tick);
+        }
+        self.overview.take();
+        &mut self.group
     }
 }
 
 impl Groups {
     pub(super) fn overview(&self) -> Overview {
-        *self.overview.get_or_init(|| {
-            let mut overview = Overview::default();
-            for group in self.by_id.values() {
-                if let Some(at) = group.deadline() {
-                    overview.deadline = Some(overview.deadline.map_or(at, |it| it.min(at)));
-                }
-                if group.is_in_default_set() {
-                    overview.default_set.add(group);
-                } else {
-                    overview.holds_named_set |= group.counts_as_held();
-                }
-            }
-            overview
-        })
+        let overviews = self.entries.values().map(Entry::overview);
+        *self.overview.get_or_init(|| overviews.fold(Overview::default(), Overview::merge))
     }
 
-    /// Returns how often the groups have been visited for an overview.
-    #[cfg(test)]
-    pub(super) fn overview_count(&self) -> usize {
-        self.discarded_overviews + usize::from(self.overview.get().is_some())
+    pub(super) fn get(&self, id: &GroupId) -> Option<&Group> {
+        self.entries.get(id).map(|entry| &*entry.group)
     }
-}
 
-impl Deref for Groups {
-    type Target = BTreeMap<GroupId, Group>;
-
-    fn deref(&self) -> &Self::Target {
-        &self.by_id
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&GroupId, &Group)> {
+        self.entries.iter().map(|(id, entry)| (id, &*entry.group))
     }
-}
 
-impl DerefMut for Groups {
-    fn deref_mut(&mut self) -> &mut Self::Target {
-        #[cfg(test)]
-        {
-            self.discarded_overviews = self.overview_count();
-        }
+    pub(super) fn values(&self) -> impl Iterator<Item = &Group> {
+        self.iter().map(|(_, group)| group)
+    }
+
+    /// Returns the groups whose deadline has passed, in turn from `first`.
+    pub(super) fn due(&self, now: Mono, first: GroupId) -> impl Iterator<Item = GroupId> {
+        let in_turn = self.entries.range(first..).chain(self.entries.range(..first));
+        in_turn
+            .filter(move |(_, entry)| entry.overview().deadline.is_some_and(|at| at <= now))
+            .map(|(id, _)| *id)
+    }
+
+    pub(super) fn insert(&mut self, id: GroupId, group: Group) {
         self.overview.take();
-        &mut self.by_id
+        let entry = Entry { group: Box::new(group), overview: OnceCell::new(), is_resting: false };
+        self.entries.insert(id, entry);
+    }
+
+    pub(super) fn remove(&mut self, id: &GroupId) {
+        self.overview.take();
+        self.entries.remove(id);
+    }
+
+    pub(super) fn get_mut(&mut self, id: &GroupId) -> Option<&mut Group> {
+        self.overview.take();
+        let last_tick = self.last_tick;
+        self.entries.get_mut(id).map(|entry| entry.wake(last_tick))
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&GroupId, &mut Group)> {
+        self.overview.take();
+        let last_tick = self.last_tick;
+        self.entries.iter_mut().map(move |(id, entry)| (id, entry.wake(last_tick)))
+    }
+
+    /// Runs `deliver` on the groups that do not rest, and on all if the state of the lease has changed.
+    pub(super) fn tick(&mut self, tick: Tick, mut deliver: impl FnMut(GroupId, &mut Group)) {
+        let last_tick = std::mem::replace(&mut self.last_tick, tick);
+        let is_repetition = tick.lease_input == last_tick.lease_input;
+        for (id, entry) in &mut self.entries {
+            if !(entry.is_resting && is_repetition) {
+                self.overview.take();
+                deliver(*id, entry.wake(last_tick));
+                entry.is_resting = entry.group.may_rest(tick);
+            }
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn count_resting(&self) -> usize {
+        self.entries.values().filter(|entry| entry.is_resting).count()
     }
 }

@@ -187,7 +187,7 @@ impl Engine {
         if effects.iter().any(|effect| {
             matches!(effect, lease::Effect::Send { message: Message::Ack { .. }, .. })
         }) {
-            self.step_fallbacks(now, FallbackInput::Asked, out);
+            self.hear_leader(now, FallbackInput::Asked, out);
         }
         for &effect in &*effects {
             // A RELINQUISH would make the other voters campaign first.

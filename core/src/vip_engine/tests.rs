@@ -49,6 +49,8 @@ struct Director {
     is_peer_up: bool,
     /// Whether the arbiter answers probes.
     is_arbiter_up: bool,
+    /// Whether groups may rest. Otherwise each of them gets every tick.
+    lets_groups_rest: bool,
     effects: Vec<Effect>,
 }
 
@@ -69,6 +71,7 @@ impl Director {
             has_arbiters: false,
             is_peer_up: true,
             is_arbiter_up: true,
+            lets_groups_rest: true,
             effects: Vec::new(),
         };
         director.send(Input::MemberAddresses([OWN_ADDRESS, PEER_ADDRESS].into()));
@@ -113,6 +116,9 @@ impl Director {
     /// Passes one input to the engine, and then the replies that it causes.
     fn step(&mut self, input: Input) {
         let mut effects = Vec::new();
+        if !self.lets_groups_rest {
+            self.engine.groups.iter_mut().for_each(drop);
+        }
         self.engine.step(self.now, input, &mut effects);
         overview::assert_overview_matches_the_groups(&self.engine, self.now);
         self.effects.extend(effects.iter().cloned());

@@ -10,7 +10,6 @@ use super::Group;
 use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::GroupEffect;
-use crate::vip_engine::input::GroupId;
 
 /// Interval between the probes of one address, unless `garp.interval` makes it longer.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -88,9 +87,9 @@ impl Survey {
 }
 
 /// Assigns the turns on each interface. Call it after the groups have changed.
-pub(in crate::vip_engine) fn pace_surveys(groups: &mut BTreeMap<GroupId, Group>) {
+pub(in crate::vip_engine) fn pace_surveys<'a>(groups: impl Iterator<Item = &'a mut Group>) {
     let mut by_interface = BTreeMap::<String, Vec<&mut Group>>::new();
-    for group in groups.values_mut().filter(|it| it.vip.probe) {
+    for group in groups.filter(|it| it.vip.probe) {
         by_interface.entry(group.vip.interface.clone()).or_default().push(group);
     }
     for groups in by_interface.into_values() {

@@ -9,10 +9,11 @@ use crate::failover::SenderId;
 use crate::time::Mono;
 use crate::vip_engine::context::Context;
 use crate::vip_engine::effect::{AdvertKind, Event, GroupEffect};
+use crate::vip_engine::groups::Tick;
 use crate::vip_engine::holder_signs::HolderSign;
 use crate::vrrp::PRIORITY_GOODBYE;
 use crate::vrrp::address_conflicts::AddressConflicts;
-use crate::vrrp::no_quorum_fallback::{Effect, Input};
+use crate::vrrp::no_quorum_fallback::{Effect, Input, State};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sender {
@@ -155,15 +156,43 @@ impl Group {
         false
     }
 
-    /// Records that all packets from before `polled_at` have been received.
-    pub(in crate::vip_engine) fn record_poll(
-        &mut self,
-        polled_at: Mono,
-        context: &mut Context<'_>,
-    ) {
+    pub(in crate::vip_engine) fn on_tick(&mut self, tick: Tick, context: &mut Context<'_>) {
+        let Tick { polled_at, lease_input, .. } = tick;
         self.fallback.record_poll(polled_at);
         if matches!(self.claim, Claim::Silent(Awaiting::Poll { since }) if since <= polled_at) {
             self.change(context, Self::serve_without_lease);
+        }
+        if let Some(input) = lease_input.filter(|_| self.is_in_default_set()) {
+            self.step_fallback(input, context);
+        }
+    }
+
+    /// Whether repetitions of `tick`, which the group has just had, can wait until it is next changed. Under a lease
+    /// they only postpone a takeover, and each advert of a group that serves is due before that.
+    pub(in crate::vip_engine) fn may_rest(&self, tick: Tick) -> bool {
+        let is_idle = self.fallback.state() == State::Idle;
+        match tick.lease_input.filter(|_| self.is_in_default_set()) {
+            None => is_idle,
+            Some(input) => is_idle && input == Input::Lease && self.is_serving(),
+        }
+    }
+
+    /// Applies the last of the ticks that the group has missed while it [could rest](Self::may_rest).
+    pub(in crate::vip_engine) fn catch_up(&mut self, tick: Tick) {
+        self.fallback.record_poll(tick.polled_at);
+        if let Some(input) = tick.lease_input.filter(|_| self.is_in_default_set()) {
+            let _none_while_idle = self.fallback.step(tick.now, input);
+        }
+    }
+
+    /// Handles `Asked` or `Contact`. On an idle standby, most of them change only timestamps, and so no status.
+    pub(in crate::vip_engine) fn hear_leader(&mut self, input: Input, context: &mut Context<'_>) {
+        if self.fallback.state() != State::Idle {
+            self.change(context, |group, context| group.step_fallback(input, context));
+        } else if let effect @ Some(_) = self.fallback.step(context.now, input) {
+            self.change(context, |group, context| {
+                group.perform_fallback_effect(effect, release_reason(input), context);
+            });
         }
     }
 

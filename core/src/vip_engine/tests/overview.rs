@@ -1,4 +1,4 @@
-//! The overview of the groups, compared with asking each group.
+//! The overview of the groups, and groups that rest, compared with visiting each group.
 
 use proptest::prelude::*;
 
@@ -44,6 +44,7 @@ enum Action {
     SetGroup { index: u8, set: &'static str },
     RemoveGroup { index: u8 },
     Advert { index: u8, source: IpAddr, priority: u8 },
+    LeaderHeard,
     Suspend,
 }
 
@@ -62,6 +63,7 @@ fn any_action() -> impl Strategy<Value = Action> {
         1 => index().prop_map(|index| Action::RemoveGroup { index }),
         4 => (index(), sender)
             .prop_map(|(index, (source, priority))| Action::Advert { index, source, priority }),
+        2 => Just(Action::LeaderHeard),
         1 => Just(Action::Suspend),
     ]
 }
@@ -97,6 +99,7 @@ fn perform(director: &mut Director, action: Action, term: u64) {
             };
             director.send(Input::Packet(id, Packet::Advert(packet)));
         }
+        Action::LeaderHeard => director.send(Input::Lease(lease::Input::LeaderHeard)),
         Action::Suspend => director.send(Input::Suspended),
     }
 }
@@ -116,34 +119,40 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn overview_matches_the_groups_after_any_inputs(
+    fn resting_groups_behave_like_those_that_get_every_tick(
         count in 0..=GROUP_COUNT,
         actions in prop::collection::vec(any_action(), 1..40),
     ) {
-        let mut director = director_with_groups(Policy::Vrrp, count);
+        let [mut resting, mut busy] = [(); 2].map(|()| director_with_groups(Policy::Vrrp, count));
+        busy.lets_groups_rest = false;
         for (term, action) in (1..).zip(actions) {
-            perform(&mut director, action, term);
+            perform(&mut resting, action, term);
+            perform(&mut busy, action, term);
+            prop_assert_eq!(std::mem::take(&mut resting.effects), std::mem::take(&mut busy.effects));
+            prop_assert_eq!(resting.engine.deadline(), busy.engine.deadline());
         }
+        let [resting, busy] = [resting, busy].map(|mut director| {
+            Vec::from_iter(director.engine.groups.iter_mut().map(|(_, it)| it.fallback().clone()))
+        });
+        prop_assert_eq!(resting, busy);
     }
 }
 
 #[test]
-fn holder_at_rest_needs_one_overview_for_a_beat_and_none_for_its_acknowledgement() {
-    let mut director = director_with_groups(Policy::Strict, GROUP_COUNT);
-    director.elect();
-    director.run(6000);
-    assert!(director.engine.groups().all(|it| it.state() == GroupState::HoldingWithLease));
-    let mut beats = 0;
-    for _ in 0..40 {
-        director.now = director.engine.deadline().max(director.now);
-        let is_group_due = director.engine.groups.overview().deadline <= Some(director.now);
-        let before = director.engine.groups.overview_count();
-        // The director acknowledges the beat in a step of its own.
-        director.step(Input::Lease(lease::Input::Timer));
-        assert_eq!(director.engine.groups.overview_count(), before);
-        director.step(Input::Timer { polled_at: director.now });
-        assert_eq!(director.engine.groups.overview_count() - before, 1 + usize::from(is_group_due));
-        beats += usize::from(!is_group_due);
+fn holder_at_rest_works_only_on_the_groups_that_are_due() {
+    for policy in [Policy::Strict, Policy::Vrrp] {
+        let mut director = director_with_groups(policy, GROUP_COUNT);
+        director.elect();
+        director.run(6000);
+        assert!(director.engine.groups().all(|it| it.state() == GroupState::HoldingWithLease));
+        let mut beats = 0;
+        for _ in 0..100 {
+            director.now = director.engine.deadline().max(director.now);
+            let due = director.engine.groups.due(director.now, ID).count();
+            director.step(Input::Timer { polled_at: director.now });
+            assert!(director.engine.groups.count_resting() + due >= GROUP_COUNT.into());
+            beats += usize::from(due == 0);
+        }
+        assert!(beats > 0);
     }
-    assert!(beats > 0);
 }
