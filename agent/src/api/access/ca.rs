@@ -8,7 +8,7 @@ use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::internal::status::CertificateSource;
 use lvsmesh_proto::internal::v1::{FetchLeaseKeyRequest, FetchLeaseKeyResponse, LeaseKey};
 use lvsmesh_proto::v1;
-use tonic::{Request, Response};
+use tonic::Request;
 
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
@@ -57,19 +57,11 @@ pub(crate) async fn rotate_ca(
     // Safe to retry, because a repeated request finds the rotation in progress.
     let context = CallContext::for_idempotent_call(&request);
     let message = request.into_inner();
+    let on_leader = || rotate_ca_on_leader(pki, &context, &message);
     pki.fleet
-        .leader
-        .call(
-            &context,
-            || rotate_ca_on_leader(pki, &context, &message),
-            async |channels, address| {
-                channels
-                    .control_client(address)
-                    .rotate_authority(context.request(message.clone()))
-                    .await
-                    .map(Response::into_inner)
-            },
-        )
+        .call_leader(&context, &message, on_leader, async |mut leader, request| {
+            leader.rotate_authority(request).await
+        })
         .await
 }
 

@@ -10,7 +10,7 @@ use lvsmesh_core::pki::operators::{Operator, OperatorRole};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
-use tonic::{Request, Response};
+use tonic::Request;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::authorization::permissions;
@@ -66,28 +66,20 @@ pub(crate) async fn create_operator_certificate(
     let context = CallContext::for_non_idempotent_call(&request);
     let message = request.into_inner();
     let certificate_request = CertificateRequest::parse(&message)?;
-    pki.fleet
-        .leader
-        .call(
+    let on_leader = || async {
+        issue_operator_certificate(
+            &pki.fleet,
+            &*pki.issuer(keys).await?,
+            None,
+            &certificate_request,
             &context,
-            || async {
-                issue_operator_certificate(
-                    &pki.fleet,
-                    &*pki.issuer(keys).await?,
-                    None,
-                    &certificate_request,
-                    &context,
-                )
-                .await
-            },
-            async |channels, address| {
-                channels
-                    .control_client(address)
-                    .create_operator(context.request(message.clone()))
-                    .await
-                    .map(Response::into_inner)
-            },
         )
+        .await
+    };
+    pki.fleet
+        .call_leader(&context, &message, on_leader, async |mut leader, request| {
+            leader.create_operator(request).await
+        })
         .await
 }
 
@@ -189,16 +181,14 @@ pub(crate) async fn list_operators(
     let (response, stale) = read_desired_state::read_from_leader_or_local(
         &pki.fleet,
         CallContext::for_idempotent_call(&request),
+        request.get_ref(),
         |state| {
             let now = unix_ms();
             let valid = state.operators().all().filter(|operator| now < operator.end_ms);
             let operators = valid.map(Into::into).collect();
             Ok(v1::ListOperatorsResponse { operators, stale: false })
         },
-        async |channels, address, context| {
-            let request = context.request(v1::ListOperatorsRequest {});
-            channels.control_client(address).list_operators(request).await.map(Response::into_inner)
-        },
+        async |mut leader, request| leader.list_operators(request).await,
     )
     .await?;
     Ok(v1::ListOperatorsResponse { stale: stale || response.stale, ..response })
@@ -213,30 +203,19 @@ pub(crate) async fn revoke_operator(
     }
     let context = CallContext::for_non_idempotent_call(&request);
     let message = request.into_inner();
+    let on_leader = || async {
+        let which = message.which.clone();
+        let state = pki.fleet.applied_state();
+        let operators = state.operators().find_by_name_or_id(&which).map(Into::into).collect();
+        let description = format!("operator revoke {which}");
+        pki.fleet.propose_audited(&context, description, Command::RevokeOperator { which }).await?;
+        tracing::info!(which = message.which, author = context.author, "operator revoked");
+        Ok(v1::RevokeOperatorResponse { operators })
+    };
     pki.fleet
-        .leader
-        .call(
-            &context,
-            || async {
-                let which = message.which.clone();
-                let state = pki.fleet.applied_state();
-                let operators =
-                    state.operators().find_by_name_or_id(&which).map(Into::into).collect();
-                let description = format!("operator revoke {which}");
-                pki.fleet
-                    .propose_audited(&context, description, Command::RevokeOperator { which })
-                    .await?;
-                tracing::info!(which = message.which, author = context.author, "operator revoked");
-                Ok(v1::RevokeOperatorResponse { operators })
-            },
-            async |channels, address| {
-                channels
-                    .control_client(address)
-                    .revoke_operator(context.request(message.clone()))
-                    .await
-                    .map(Response::into_inner)
-            },
-        )
+        .call_leader(&context, &message, on_leader, async |mut leader, request| {
+            leader.revoke_operator(request).await
+        })
         .await
 }
 

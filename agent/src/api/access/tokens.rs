@@ -9,7 +9,7 @@ use lvsmesh_core::model::{Member, Role};
 use lvsmesh_core::pki::join_tokens::{Token, TokenRefusal};
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
-use tonic::{Request, Response};
+use tonic::Request;
 
 use crate::api::reads::read_desired_state;
 use crate::fleet::calls::call_error::CallError;
@@ -34,29 +34,21 @@ pub(crate) async fn create_token(
     let context = CallContext::for_non_idempotent_call(&request);
     let message = request.into_inner();
     let template = parse_token_template(&message)?;
+    let on_leader = || async {
+        let (token, join_token) =
+            issue_token(&pki.fleet, keys, &context, &template, message.lifetime_ms).await?;
+        Ok(v1::CreateTokenResponse {
+            token: Some((&token).into()),
+            text: join_token.to_string(),
+            address: join_address(&pki.fleet),
+            tracked_processes: Vec::new(),
+        })
+    };
     let mut response = pki
         .fleet
-        .leader
-        .call(
-            &context,
-            || async {
-                let (token, join_token) =
-                    issue_token(&pki.fleet, keys, &context, &template, message.lifetime_ms).await?;
-                Ok(v1::CreateTokenResponse {
-                    token: Some((&token).into()),
-                    text: join_token.to_string(),
-                    address: join_address(&pki.fleet),
-                    tracked_processes: Vec::new(),
-                })
-            },
-            async |channels, address| {
-                channels
-                    .control_client(address)
-                    .create_token(context.request(message.clone()))
-                    .await
-                    .map(Response::into_inner)
-            },
-        )
+        .call_leader(&context, &message, on_leader, async |mut leader, request| {
+            leader.create_token(request).await
+        })
         .await?;
     let is_director =
         pki.fleet.applied_state().member(pki.fleet.identity.id).is_some_and(Member::is_director);
@@ -221,14 +213,12 @@ pub(crate) async fn list_tokens(
     let (response, stale) = read_desired_state::read_from_leader_or_local(
         &pki.fleet,
         CallContext::for_idempotent_call(&request),
+        request.get_ref(),
         |state| {
             let tokens = state.join_tokens().tokens().map(Into::into).collect();
             Ok(v1::ListTokensResponse { tokens, stale: false })
         },
-        async |channels, address, context| {
-            let request = context.request(v1::ListTokensRequest {});
-            channels.control_client(address).list_tokens(request).await.map(Response::into_inner)
-        },
+        async |mut leader, request| leader.list_tokens(request).await,
     )
     .await?;
     Ok(v1::ListTokensResponse { stale: stale || response.stale, ..response })
@@ -243,28 +233,20 @@ pub(crate) async fn revoke_token(
     }
     let context = CallContext::for_non_idempotent_call(&request);
     let message = request.into_inner();
+    let on_leader = || async {
+        let command = Command::RevokeToken { id: message.id.clone() };
+        let description = format!("token revoke {}", message.id);
+        pki.fleet
+            .propose_audited(&context, description, command)
+            .await
+            .map_err(map_unknown_token)?;
+        tracing::info!(token = message.id, author = context.author, "token revoked");
+        Ok(v1::RevokeTokenResponse {})
+    };
     pki.fleet
-        .leader
-        .call(
-            &context,
-            || async {
-                let command = Command::RevokeToken { id: message.id.clone() };
-                let description = format!("token revoke {}", message.id);
-                pki.fleet
-                    .propose_audited(&context, description, command)
-                    .await
-                    .map_err(map_unknown_token)?;
-                tracing::info!(token = message.id, author = context.author, "token revoked");
-                Ok(v1::RevokeTokenResponse {})
-            },
-            async |channels, address| {
-                channels
-                    .control_client(address)
-                    .revoke_token(context.request(message.clone()))
-                    .await
-                    .map(Response::into_inner)
-            },
-        )
+        .call_leader(&context, &message, on_leader, async |mut leader, request| {
+            leader.revoke_token(request).await
+        })
         .await
 }
 

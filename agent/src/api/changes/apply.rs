@@ -17,7 +17,7 @@ use lvsmesh_core::state::State;
 use lvsmesh_core::version::{LEVEL, OLDEST};
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
-use tonic::{Request, Response};
+use tonic::Request;
 
 use super::pending_change::ChangeHandles;
 use super::{document_jobs, pending_change, removal_drain, removed_set_check, vip_interface_check};
@@ -41,20 +41,12 @@ pub(crate) async fn apply(
     context.is_preview = message.dry_run;
     let document = validate_request(&message, &context).await?;
     changes.fleet.check_document_levels(&document).await?;
+    let on_leader = || apply_on_leader(changes, &document, &message, &context, None);
     changes
         .fleet
-        .leader
-        .call(
-            &context,
-            || apply_on_leader(changes, &document, &message, &context, None),
-            async |channels, address| {
-                channels
-                    .control_client(address)
-                    .apply(context.request(message.clone()))
-                    .await
-                    .map(Response::into_inner)
-            },
-        )
+        .call_leader(&context, &message, on_leader, async |mut leader, request| {
+            leader.apply(request).await
+        })
         .await
 }
 

@@ -7,7 +7,7 @@ use lvsmesh_core::events::ROLLBACK_REQUESTED;
 use lvsmesh_core::model::text;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
-use tonic::{Request, Response};
+use tonic::Request;
 
 use super::apply::{
     apply_on_leader, prepare_retries, validate_message_len, validate_request, validate_request_id,
@@ -44,10 +44,8 @@ pub(crate) async fn apply_with_confirm_timeout(
     };
     changes
         .fleet
-        .leader
-        .call(&context, on_leader, async |channels, address| {
-            let request = context.request(message.clone());
-            channels.control_client(address).apply_on_trial(request).await.map(Response::into_inner)
+        .call_leader(&context, &message, on_leader, async |mut leader, request| {
+            leader.apply_on_trial(request).await
         })
         .await
 }
@@ -94,10 +92,8 @@ pub(crate) async fn confirm_pending_change(
         Ok(v1::ConfirmResponse { revision })
     };
     fleet
-        .leader
-        .call(&context, on_leader, async |channels, address| {
-            let request = context.request(message.clone());
-            channels.control_client(address).confirm(request).await.map(Response::into_inner)
+        .call_leader(&context, &message, on_leader, async |mut leader, request| {
+            leader.confirm(request).await
         })
         .await
 }
@@ -134,11 +130,8 @@ pub(crate) async fn roll_back_pending_change(
         }
     };
     fleet
-        .leader
-        .call(&context, on_leader, async |channels, address| {
-            let request = context.request(message.clone());
-            let response = channels.control_client(address).roll_back_pending(request).await;
-            response.map(Response::into_inner)
+        .call_leader(&context, &message, on_leader, async |mut leader, request| {
+            leader.roll_back_pending(request).await
         })
         .await
 }

@@ -10,7 +10,7 @@ use lvsmesh_core::routed_vips::is_last;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 use tokio::time::{Instant, timeout_at};
-use tonic::{Request, Response};
+use tonic::Request;
 
 use crate::api::traffic::set_failover;
 use crate::controllers::vip_handover;
@@ -43,50 +43,41 @@ pub(crate) async fn remove_node(
     let context = CallContext::for_non_idempotent_call(&request);
     let message = request.into_inner();
     let name = message.name.clone();
+    let on_leader = || async {
+        refuse_removing_last_announcer(&handover.fleet, &name).await?;
+        if !forced {
+            refuse_removal_without_successor(&handover.fleet, &name).await?;
+        }
+        prepare_removal(handover, &name, &context).await?;
+        let pools = pools_listing_node(&handover.fleet.applied_state(), &name);
+        let still_announced = groups_still_announced(&handover.fleet, &name).await;
+        let policy_before = handover.fleet.applied_state().no_quorum();
+        let command = Command::Remove { name: name.clone(), vacates: true };
+        let description = format!("node remove {name}");
+        let outcome = handover.fleet.propose_audited(&context, description, command).await?;
+        let Outcome::Removed { id } = outcome else {
+            return Err(CallError::unexpected_outcome(&outcome));
+        };
+        tracing::info!(%name, %id, author = context.author, "node removed");
+        wait_for_raft_removal(&handover.fleet, id, context.deadline).await?;
+        let policy = handover.fleet.applied_state().no_quorum();
+        Ok(v1::RemoveNodeResponse {
+            ends_strict: (policy_before, policy) == (NoQuorum::Strict, NoQuorum::VrrpFallback),
+            id: id.0,
+            pools,
+            keeps_traffic: false,
+            still_announced,
+        })
+    };
     handover
         .fleet
-        .leader
-        .call(
-            &context,
-            || async {
-                refuse_removing_last_announcer(&handover.fleet, &name).await?;
-                if !forced {
-                    refuse_removal_without_successor(&handover.fleet, &name).await?;
-                }
-                prepare_removal(handover, &name, &context).await?;
-                let pools = pools_listing_node(&handover.fleet.applied_state(), &name);
-                let still_announced = groups_still_announced(&handover.fleet, &name).await;
-                let policy_before = handover.fleet.applied_state().no_quorum();
-                let command = Command::Remove { name: name.clone(), vacates: true };
-                let description = format!("node remove {name}");
-                let outcome =
-                    handover.fleet.propose_audited(&context, description, command).await?;
-                let Outcome::Removed { id } = outcome else {
-                    return Err(CallError::unexpected_outcome(&outcome));
-                };
-                tracing::info!(%name, %id, author = context.author, "node removed");
-                wait_for_raft_removal(&handover.fleet, id, context.deadline).await?;
-                let policy = handover.fleet.applied_state().no_quorum();
-                Ok(v1::RemoveNodeResponse {
-                    ends_strict: (policy_before, policy)
-                        == (NoQuorum::Strict, NoQuorum::VrrpFallback),
-                    id: id.0,
-                    pools,
-                    keeps_traffic: false,
-                    still_announced,
-                })
-            },
-            async |channels, address| {
-                let (mut leader, request) =
-                    (channels.control_client(address), context.request(message.clone()));
-                let response = if forced {
-                    leader.force_remove_node(request).await
-                } else {
-                    leader.remove_node(request).await
-                };
-                response.map(Response::into_inner)
-            },
-        )
+        .call_leader(&context, &message, on_leader, async |mut leader, request| {
+            if forced {
+                leader.force_remove_node(request).await
+            } else {
+                leader.remove_node(request).await
+            }
+        })
         .await
 }
 

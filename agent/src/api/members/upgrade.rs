@@ -5,7 +5,7 @@ use lvsmesh_core::document::feature_level::Need;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::version::{Feature, LEVEL};
 use lvsmesh_proto::v1;
-use tonic::{Request, Response};
+use tonic::Request;
 
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
@@ -55,14 +55,8 @@ pub(crate) async fn finalize_upgrade(
         Ok(v1::FinalizeUpgradeResponse { from: from.unwrap_or(to), to })
     };
     fleet
-        .leader
-        .call(&context, on_leader, async |channels, address| {
-            let request = context.request(message.clone());
-            channels
-                .control_client(address)
-                .finalize_upgrade(request)
-                .await
-                .map(Response::into_inner)
+        .call_leader(&context, &message, on_leader, async |mut leader, request| {
+            leader.finalize_upgrade(request).await
         })
         .await
 }

@@ -8,7 +8,6 @@ use lvsmesh_core::model::Member;
 use lvsmesh_core::version::Feature;
 use lvsmesh_proto::v1;
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::Response;
 
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
@@ -28,18 +27,12 @@ pub(super) async fn swap_vote(
     if !fleet.applied_state().allows(Feature::VOTE_SWAP) {
         return Err(refusal(director, &Obstacle::ClusterVersion));
     }
-    let request = v1::DeclareNodeDownRequest { name: director.name.clone() };
+    let message = v1::DeclareNodeDownRequest { name: director.name.clone() };
+    let on_leader = || swap_on_leader(fleet, context, director);
     fleet
-        .leader
-        .call(
-            context,
-            || swap_on_leader(fleet, context, director),
-            async |channels, address| {
-                let request = context.request(request.clone());
-                let response = channels.control_client(address).declare_node_down(request).await;
-                response.map(Response::into_inner)
-            },
-        )
+        .call_leader(context, &message, on_leader, async |mut leader, request| {
+            leader.declare_node_down(request).await
+        })
         .await
 }
 

@@ -1,22 +1,22 @@
 //! Reads of the desired state. They go to the leader, even if it does not hold the VIPs, and fall back to this node's
 //! applied state.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use prost::Message as _;
 use tokio::time::Instant;
-use tonic::{Response, Status};
+use tonic::{Request, Response, Status};
 
 use crate::blocking::queue;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::transport::channels::Channels;
+use crate::transport::authenticator::PeerChannel;
 
 /// Time to wait for the leader before falling back to this node's applied state.
 const LEADER_READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,35 +26,29 @@ pub(crate) const SECRET_READER: OperatorRole = OperatorRole::Editor;
 
 /// Reads the latest state from the leader or, without a quorum, this node's applied state. Returns the result and
 /// whether it may be stale.
-pub(crate) async fn read_from_leader_or_local<T, R>(
+pub(crate) async fn read_from_leader_or_local<M: Clone, T, R>(
     fleet: &FleetHandle,
     mut context: CallContext,
+    message: &M,
     read_local: impl Fn(&State) -> Result<T, CallError>,
-    read_remote: impl Fn(Channels, SocketAddr, CallContext) -> R,
+    read_remote: impl Fn(ControlClient<PeerChannel>, Request<M>) -> R,
 ) -> Result<(T, bool), CallError>
 where
-    R: Future<Output = Result<T, Status>>,
+    R: Future<Output = Result<Response<T>, Status>>,
 {
     context.deadline = context.deadline.min(Instant::now() + LEADER_READ_TIMEOUT);
-    let response = fleet
-        .leader
-        .call(
-            &context,
-            || async {
-                let has_valid_lease = fleet.begin_lease_read();
-                let response = read_local(&fleet.applied_state())?;
-                // Check after reading, because a leader that has since lost its lease may have read a stale state.
-                if has_valid_lease() {
-                    return Ok(response);
-                }
-                // There is no lease if no node holds the VIPs, so have a majority confirm the leadership instead.
-                fleet.leader.confirm().await?;
-                read_local(&fleet.applied_state())
-            },
-            |channels, address| read_remote(channels, address, context.clone()),
-        )
-        .await;
-    match response {
+    let on_leader = || async {
+        let has_valid_lease = fleet.begin_lease_read();
+        let response = read_local(&fleet.applied_state())?;
+        // Check after reading, because a leader that has since lost its lease may have read a stale state.
+        if has_valid_lease() {
+            return Ok(response);
+        }
+        // There is no lease if no node holds the VIPs, so have a majority confirm the leadership instead.
+        fleet.leader.confirm().await?;
+        read_local(&fleet.applied_state())
+    };
+    match fleet.call_leader(&context, message, on_leader, read_remote).await {
         Err(CallError::NoQuorum { .. } | CallError::Unconfirmed { .. }) => {
             read_local(&fleet.applied_state()).map(|response| (response, true))
         }
@@ -72,11 +66,9 @@ pub(crate) async fn read_document(
     let (mut response, stale) = read_from_leader_or_local(
         fleet,
         context,
+        &v1::GetRequest { revision },
         |state| get_document(state, revision),
-        async |channels, address, context| {
-            let request = context.request(v1::GetRequest { revision });
-            channels.control_client(address).get(request).await.map(Response::into_inner)
-        },
+        async |mut leader, request| leader.get(request).await,
     )
     .await?;
     response.stale |= stale;
@@ -135,11 +127,9 @@ pub(crate) async fn read_history(
     let (response, stale) = read_from_leader_or_local(
         fleet,
         context,
+        &v1::HistoryRequest { limit },
         |state| Ok(list_revisions(state, limit)),
-        async |channels, address, context| {
-            let request = context.request(v1::HistoryRequest { limit });
-            channels.control_client(address).history(request).await.map(Response::into_inner)
-        },
+        async |mut leader, request| leader.history(request).await,
     )
     .await?;
     Ok(v1::HistoryResponse { stale: stale || response.stale, ..response }.redacted())

@@ -137,15 +137,9 @@ implement_service!(
             let (response, stale) = read_desired_state::read_from_leader_or_local(
                 &self.handles.fleet,
                 CallContext::for_idempotent_call(&request),
+                request.get_ref(),
                 |state| Ok(events::list_events(&self.handles.fleet, state, message)),
-                async |channels, address, context| {
-                    let request = context.request(message);
-                    channels
-                        .control_client(address)
-                        .list_events(request)
-                        .await
-                        .map(Response::into_inner)
-                },
+                async |mut leader, request| leader.list_events(request).await,
             )
             .await?;
             Ok(Response::new(v1::ListEventsResponse { stale: stale || response.stale, ..response }))

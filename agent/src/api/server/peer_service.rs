@@ -229,21 +229,9 @@ implement_service!(
                 address_report::submit(&self.handles.fleet, &context, report).await?;
                 return Ok(Response::new(wire::ReportResponse {}));
             }
-            self.handles
-                .fleet
-                .leader
-                .call(
-                    &context,
-                    || self.readiness_batcher.submit(&self.handles.fleet, readiness.clone()),
-                    async |channels, address| {
-                        channels
-                            .peer_client(address)
-                            .report(context.request(message.clone()))
-                            .await
-                            .map(drop)
-                    },
-                )
-                .await?;
+            let fleet = &self.handles.fleet;
+            let commit = || self.readiness_batcher.submit(fleet, readiness.clone());
+            fleet.leader.report(&context, message, commit).await?;
             Ok(Response::new(wire::ReportResponse {}))
         }
 

@@ -6,7 +6,7 @@ use lvsmesh_core::model::{Member, Vip};
 use lvsmesh_core::routed_vips::{has_other_ready_director, is_last};
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
-use tonic::{Request, Response};
+use tonic::Request;
 
 use crate::api::changes::apply::validate_message_len;
 use crate::fleet::calls::call_error::CallError;
@@ -22,18 +22,12 @@ pub(crate) async fn drain_director(
         CallContext::for_idempotent_call_by(&request, &request.get_ref().unverified_author);
     let message = request.into_inner();
     validate_message_len(&message.message)?;
-    let call = fleet.leader.call(
-        &context,
-        || drain_on_leader(fleet, &message, &context),
-        async |channels, address| {
-            channels
-                .control_client(address)
-                .drain_director(context.request(message.clone()))
-                .await
-                .map(Response::into_inner)
-        },
-    );
-    call.await
+    let on_leader = || drain_on_leader(fleet, &message, &context);
+    fleet
+        .call_leader(&context, &message, on_leader, async |mut leader, request| {
+            leader.drain_director(request).await
+        })
+        .await
 }
 
 async fn drain_on_leader(

@@ -4,7 +4,7 @@ use lvsmesh_core::model::{Document, Member, SetName, Vip};
 use lvsmesh_proto::internal::v1::AnnounceRequest;
 use lvsmesh_proto::v1;
 use tokio::time::timeout;
-use tonic::{Request, Response};
+use tonic::Request;
 
 use super::set_failover;
 use crate::controllers::vip_handover::Handover;
@@ -36,41 +36,27 @@ pub(crate) async fn failover(
         let reason = format!("VIP group {} is not in a named failover set", message.vip);
         return Err(CallError::Field { field: "vip", reason });
     }
+    let on_leader = || async {
+        tracing::info!(to = message.to, author = context.author, "failover requested");
+        let trigger = Trigger::Operator(&context);
+        let moved =
+            vip_handover::move_vips(handover, &message.to, context.deadline, trigger).await?;
+        let document = state.document();
+        let is_named = |vip: &&Vip| !vip.failover_set.is_default();
+        Ok(v1::FailoverResponse {
+            from: moved.from,
+            to: moved.to,
+            epoch: moved.epoch,
+            only_leadership: !document.vips.is_empty() && document.groups_in(&set).next().is_none(),
+            failover_set: String::new(),
+            unmoved_vips: document.held().filter(is_named).map(|vip| vip.name.clone()).collect(),
+        })
+    };
     handover
         .fleet
-        .leader
-        .call(
-            &context,
-            || async {
-                tracing::info!(to = message.to, author = context.author, "failover requested");
-                let trigger = Trigger::Operator(&context);
-                let moved =
-                    vip_handover::move_vips(handover, &message.to, context.deadline, trigger)
-                        .await?;
-                let document = state.document();
-                let is_named = |vip: &&Vip| !vip.failover_set.is_default();
-                Ok(v1::FailoverResponse {
-                    from: moved.from,
-                    to: moved.to,
-                    epoch: moved.epoch,
-                    only_leadership: !document.vips.is_empty()
-                        && document.groups_in(&set).next().is_none(),
-                    failover_set: String::new(),
-                    unmoved_vips: document
-                        .held()
-                        .filter(is_named)
-                        .map(|vip| vip.name.clone())
-                        .collect(),
-                })
-            },
-            async |channels, address| {
-                channels
-                    .control_client(address)
-                    .failover(context.request(message.clone()))
-                    .await
-                    .map(Response::into_inner)
-            },
-        )
+        .call_leader(&context, &message, on_leader, async |mut leader, request| {
+            leader.failover(request).await
+        })
         .await
 }
 

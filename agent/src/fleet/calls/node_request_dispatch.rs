@@ -1,24 +1,48 @@
-//! Dispatches a request to the node that it names.
+//! Dispatches an operator's request to the leader, or to the node that it names.
 
-use std::sync::Arc;
+use std::net::SocketAddr;
 
 use lvsmesh_core::model::Member;
 use lvsmesh_proto::v1::control_client::ControlClient;
 use tokio::time::timeout_at;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use super::call_error::CallError;
 use super::leader_forwarding::{CallContext, map_remote_status};
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::reports::node_status::reported_set_holder;
 use crate::transport::authenticator::PeerChannel;
-use crate::transport::channels::one_line;
+use crate::transport::channels::{Channels, one_line};
 
 impl FleetHandle {
+    /// Runs `local` if this node is the leader. Otherwise `remote` gets a client for the leader and a request with
+    /// `message`, once for each attempt.
+    ///
+    /// # Errors
+    ///
+    /// See [`super::leader_forwarding::Leader::call`].
+    pub(crate) async fn call_leader<M: Clone, T, L, R>(
+        &self,
+        context: &CallContext,
+        message: &M,
+        local: impl Fn() -> L,
+        remote: impl Fn(ControlClient<PeerChannel>, Request<M>) -> R,
+    ) -> Result<T, CallError>
+    where
+        L: Future<Output = Result<T, CallError>>,
+        R: Future<Output = Result<Response<T>, Status>>,
+    {
+        let forward = |channels: Channels, address: SocketAddr| {
+            let call = remote(channels.control_client(address), context.request(message.clone()));
+            async move { call.await.map(Response::into_inner) }
+        };
+        self.leader.call(context, local, forward).await
+    }
+
     /// Returns the member that a request addresses, or `None` for this node. An empty name selects the holder of the
     /// first failover set that has a group, or this node if there is no holder.
     async fn resolve_target_node(&self, name: &str) -> Result<Option<Member>, CallError> {
-        let state = Arc::clone(&self.raft.state.borrow().state);
+        let state = self.applied_state();
         let member = match name {
             "" => {
                 let responses = self.query_directors().await;
