@@ -4,18 +4,20 @@ use futures_util::StreamExt;
 use lvsmesh_core::doctor::Severity;
 use lvsmesh_proto::v1::control_server::Control;
 use lvsmesh_proto::v1::{self, StatusRequest, StatusResponse};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Status, Streaming};
 
 use super::handler_state::Handles;
-use super::service_macro::{ResponseStream, implement_service};
+use super::service_macro::{ResponseFuture, ResponseStream, implement_service};
 use crate::api::access::{ca, operator_certificates, tokens};
 use crate::api::changes::{apply, change_trace, confirm_change, plan};
 use crate::api::members::remove_node::Removal;
 use crate::api::members::{node_down, remove_node, upgrade};
 use crate::api::reads::{
-    backup, connections, diagnostics, events, explain_weights, ipvs, read_desired_state,
+    backup, connections, diagnostics, events, explain_weights, ipvs, probe_service,
+    read_desired_state,
 };
-use crate::api::traffic::{drain, failover, overrides, push_pool_members};
+use crate::api::traffic::{drain, drain_director, failover, overrides, push_pool_members};
+use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::status::watch_limit::WatchLimit;
 use crate::status::{ipvs_table, traffic, watch};
@@ -52,87 +54,74 @@ implement_service!(
         async fn apply(
             &self,
             request: Request<v1::ApplyRequest>,
-        ) -> Result<Response<v1::ApplyResponse>, Status> {
-            Ok(Response::new(apply::apply(&self.handles.changes, request).await?.redacted()))
+        ) -> Result<v1::ApplyResponse, CallError> {
+            Ok(apply::apply(&self.handles.changes, request).await?.redacted())
         }
 
         async fn apply_on_trial(
             &self,
             request: Request<v1::ApplyOnTrialRequest>,
-        ) -> Result<Response<v1::ApplyOnTrialResponse>, Status> {
+        ) -> Result<v1::ApplyOnTrialResponse, CallError> {
             let mut response =
                 confirm_change::apply_with_confirm_timeout(&self.handles.changes, request).await?;
             response.change = response.change.map(v1::ApplyResponse::redacted);
-            Ok(Response::new(response))
+            Ok(response)
         }
 
         async fn plan(
             &self,
             request: Request<v1::PlanRequest>,
-        ) -> Result<Response<v1::PlanResponse>, Status> {
+        ) -> Result<v1::PlanResponse, CallError> {
             let mut context =
                 CallContext::for_idempotent_call_by(&request, &request.get_ref().unverified_author);
             context.is_preview = true;
             let Handles { kernel_reader, allowed_programs, .. } = &self.handles;
-            Ok(Response::new(
-                plan::plan_change(kernel_reader, allowed_programs, &context, request.into_inner())
-                    .await?,
-            ))
+            plan::plan_change(kernel_reader, allowed_programs, &context, request.into_inner()).await
         }
 
         async fn confirm(
             &self,
             request: Request<v1::ConfirmRequest>,
-        ) -> Result<Response<v1::ConfirmResponse>, Status> {
-            Ok(Response::new(
-                confirm_change::confirm_pending_change(&self.handles.fleet, request).await?,
-            ))
+        ) -> Result<v1::ConfirmResponse, CallError> {
+            confirm_change::confirm_pending_change(&self.handles.fleet, request).await
         }
 
         async fn roll_back_pending(
             &self,
             request: Request<v1::RollBackPendingRequest>,
-        ) -> Result<Response<v1::RollBackPendingResponse>, Status> {
-            Ok(Response::new(
-                confirm_change::roll_back_pending_change(&self.handles.fleet, request).await?,
-            ))
+        ) -> Result<v1::RollBackPendingResponse, CallError> {
+            confirm_change::roll_back_pending_change(&self.handles.fleet, request).await
         }
 
         async fn get(
             &self,
             request: Request<v1::GetRequest>,
-        ) -> Result<Response<v1::GetResponse>, Status> {
+        ) -> Result<v1::GetResponse, CallError> {
             let revision = request.get_ref().revision;
             let context = CallContext::for_idempotent_call(&request);
-            let response =
-                read_desired_state::read_document(&self.handles.fleet, context, revision).await?;
-            Ok(Response::new(response))
+            read_desired_state::read_document(&self.handles.fleet, context, revision).await
         }
 
         async fn status(
             &self,
             request: Request<StatusRequest>,
-        ) -> Result<Response<StatusResponse>, Status> {
-            let status =
-                watch::query_status(&self.handles.fleet, request.get_ref().pool_servers).await;
-            Ok(Response::new(status))
+        ) -> Result<StatusResponse, CallError> {
+            Ok(watch::query_status(&self.handles.fleet, request.get_ref().pool_servers).await)
         }
 
         async fn history(
             &self,
             request: Request<v1::HistoryRequest>,
-        ) -> Result<Response<v1::HistoryResponse>, Status> {
+        ) -> Result<v1::HistoryResponse, CallError> {
             let limit = request.get_ref().limit;
             let context = CallContext::for_idempotent_call(&request);
-            let history =
-                read_desired_state::read_history(&self.handles.fleet, context, limit).await?;
-            Ok(Response::new(history))
+            read_desired_state::read_history(&self.handles.fleet, context, limit).await
         }
 
         async fn list_events(
             &self,
             request: Request<v1::ListEventsRequest>,
-        ) -> Result<Response<v1::ListEventsResponse>, Status> {
+        ) -> Result<v1::ListEventsResponse, CallError> {
             let message = *request.get_ref();
             let (response, stale) = read_desired_state::read_from_leader_or_local(
                 &self.handles.fleet,
@@ -142,137 +131,120 @@ implement_service!(
                 async |mut leader, request| leader.list_events(request).await,
             )
             .await?;
-            Ok(Response::new(v1::ListEventsResponse { stale: stale || response.stale, ..response }))
+            Ok(v1::ListEventsResponse { stale: stale || response.stale, ..response })
         }
 
         async fn watch_events(
             &self,
             request: Request<v1::WatchEventsRequest>,
-        ) -> Result<Response<ResponseStream<v1::WatchEventsResponse>>, Status> {
+        ) -> Result<ResponseStream<v1::WatchEventsResponse>, CallError> {
             let stream = events::watch_events(&self.handles.fleet, *request.get_ref())
                 .take_until(self.handles.shutdown.clone().cancelled_owned())
                 .take_until(watch::wait_for_access_loss(&self.handles.fleet, &request));
-            Ok(Response::new(Box::pin(self.watch_limit.admit_call(&request, stream)?)))
+            Ok(Box::pin(self.watch_limit.admit_call(&request, stream)?))
         }
 
         async fn watch(
             &self,
             request: Request<StatusRequest>,
-        ) -> Result<Response<ResponseStream<StatusResponse>>, Status> {
+        ) -> Result<ResponseStream<StatusResponse>, CallError> {
             let after = request.get_ref().after;
             let stream =
                 watch::watch_status(self.handles.fleet.clone(), self.status_cache.clone(), after)
                     .take_until(self.handles.shutdown.clone().cancelled_owned())
                     .take_until(watch::wait_for_access_loss(&self.handles.fleet, &request));
-            Ok(Response::new(Box::pin(self.watch_limit.admit_call(&request, stream)?)))
+            Ok(Box::pin(self.watch_limit.admit_call(&request, stream)?))
         }
 
         async fn watch_traffic(
             &self,
             request: Request<v1::WatchTrafficRequest>,
-        ) -> Result<Response<ResponseStream<v1::WatchTrafficResponse>>, Status> {
+        ) -> Result<ResponseStream<v1::WatchTrafficResponse>, CallError> {
             let stream = traffic::watch_traffic(
                 self.handles.kernel_reader.clone(),
                 self.traffic_cache.clone(),
             )
             .take_until(self.handles.shutdown.clone().cancelled_owned())
             .take_until(watch::wait_for_access_loss(&self.handles.fleet, &request));
-            Ok(Response::new(Box::pin(self.watch_limit.admit_call(&request, stream)?)))
+            Ok(Box::pin(self.watch_limit.admit_call(&request, stream)?))
         }
 
         async fn failover(
             &self,
             request: Request<v1::FailoverRequest>,
-        ) -> Result<Response<v1::FailoverResponse>, Status> {
-            Ok(Response::new(failover::failover(&self.handles.handover, request).await?))
+        ) -> Result<v1::FailoverResponse, CallError> {
+            failover::failover(&self.handles.handover, request).await
         }
 
         async fn set_override(
             &self,
             request: Request<v1::SetOverrideRequest>,
-        ) -> Result<Response<v1::SetOverrideResponse>, Status> {
-            Ok(Response::new(overrides::set_override(&self.handles.fleet, request).await?))
+        ) -> Result<v1::SetOverrideResponse, CallError> {
+            overrides::set_override(&self.handles.fleet, request).await
         }
 
         async fn explain(
             &self,
             request: Request<v1::ExplainRequest>,
-        ) -> Result<Response<v1::ExplainResponse>, Status> {
-            Ok(Response::new(
-                explain_weights::explain_service_weights(&self.handles.kernel_reader, request)
-                    .await?,
-            ))
+        ) -> Result<v1::ExplainResponse, CallError> {
+            explain_weights::explain_service_weights(&self.handles.kernel_reader, request).await
         }
 
         async fn probe_service(
             &self,
             request: Request<v1::ProbeServiceRequest>,
-        ) -> Result<Response<v1::ProbeServiceResponse>, Status> {
-            Ok(Response::new(
-                crate::api::reads::probe_service::probe_service(&self.handles, request).await?,
-            ))
+        ) -> Result<v1::ProbeServiceResponse, CallError> {
+            probe_service::probe_service(&self.handles, request).await
         }
 
         async fn trace(
             &self,
             request: Request<v1::TraceRequest>,
-        ) -> Result<Response<v1::TraceResponse>, Status> {
+        ) -> Result<v1::TraceResponse, CallError> {
             let context = CallContext::for_idempotent_call(&request);
-            Ok(Response::new(
-                change_trace::trace_change(&self.handles.traces, &context, request.into_inner())
-                    .await?,
-            ))
+            change_trace::trace_change(&self.handles.traces, &context, request.into_inner()).await
         }
 
         async fn drain(
             &self,
             request: Request<v1::DrainRequest>,
-        ) -> Result<Response<v1::DrainResponse>, Status> {
+        ) -> Result<v1::DrainResponse, CallError> {
             let Handles { fleet, on_demand_checks, .. } = &self.handles;
-            Ok(Response::new(drain::drain_real_servers(fleet, on_demand_checks, request).await?))
+            drain::drain_real_servers(fleet, on_demand_checks, request).await
         }
 
         async fn drain_director(
             &self,
             request: Request<v1::DrainDirectorRequest>,
-        ) -> Result<Response<v1::DrainDirectorResponse>, Status> {
-            Ok(Response::new(
-                crate::api::traffic::drain_director::drain_director(&self.handles.fleet, request)
-                    .await?,
-            ))
+        ) -> Result<v1::DrainDirectorResponse, CallError> {
+            drain_director::drain_director(&self.handles.fleet, request).await
         }
 
         async fn remove_node(
             &self,
             request: Request<v1::RemoveNodeRequest>,
-        ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-            Ok(Response::new(
-                remove_node::remove_node(&self.handles.handover, request, Removal::Normal).await?,
-            ))
+        ) -> Result<v1::RemoveNodeResponse, CallError> {
+            remove_node::remove_node(&self.handles.handover, request, Removal::Normal).await
         }
 
         async fn force_remove_node(
             &self,
             request: Request<v1::RemoveNodeRequest>,
-        ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-            Ok(Response::new(
-                remove_node::force_remove_node(&self.handles.handover, request).await?,
-            ))
+        ) -> Result<v1::RemoveNodeResponse, CallError> {
+            remove_node::force_remove_node(&self.handles.handover, request).await
         }
 
         async fn declare_node_down(
             &self,
             request: Request<v1::DeclareNodeDownRequest>,
-        ) -> Result<Response<v1::DeclareNodeDownResponse>, Status> {
-            Ok(Response::new(
-                node_down::declare_node_down(&self.handles.handover.fleet, request).await?,
-            ))
+        ) -> Result<v1::DeclareNodeDownResponse, CallError> {
+            node_down::declare_node_down(&self.handles.handover.fleet, request).await
         }
 
         async fn list_ipvs(
             &self,
             request: Request<v1::ListIpvsRequest>,
-        ) -> Result<Response<v1::ListIpvsResponse>, Status> {
+        ) -> Result<v1::ListIpvsResponse, CallError> {
             let context = CallContext::for_idempotent_call(&request);
             let v1::ListIpvsRequest { node: name, count_connections } = request.into_inner();
             let response = self.handles.fleet.call_node(
@@ -286,13 +258,13 @@ implement_service!(
                     control.list_ipvs(context.request(request)).await
                 },
             );
-            Ok(Response::new(response.await?))
+            response.await
         }
 
         async fn list_ipvs_connections(
             &self,
             request: Request<v1::ListIpvsConnectionsRequest>,
-        ) -> Result<Response<connections::ConnectionStream>, Status> {
+        ) -> Result<connections::ConnectionStream, CallError> {
             let context = CallContext::for_idempotent_call(&request);
             let v1::ListIpvsConnectionsRequest { node: name, filter } = request.into_inner();
             let chunks = self.handles.fleet.call_node(
@@ -309,13 +281,13 @@ implement_service!(
                 },
             );
             let stream = chunks.await?.take_until(self.handles.shutdown.clone().cancelled_owned());
-            Ok(Response::new(Box::pin(stream)))
+            Ok(Box::pin(stream))
         }
 
         async fn get_ipvs_config(
             &self,
             request: Request<v1::GetIpvsConfigRequest>,
-        ) -> Result<Response<v1::GetIpvsConfigResponse>, Status> {
+        ) -> Result<v1::GetIpvsConfigResponse, CallError> {
             let context = CallContext::for_idempotent_call(&request);
             let name = request.into_inner().node;
             let response = self.handles.fleet.call_node(
@@ -328,13 +300,13 @@ implement_service!(
                         .await
                 },
             );
-            Ok(Response::new(response.await?))
+            response.await
         }
 
         async fn examine(
             &self,
             request: Request<v1::ExamineRequest>,
-        ) -> Result<Response<v1::ExamineResponse>, Status> {
+        ) -> Result<v1::ExamineResponse, CallError> {
             let context = CallContext::for_idempotent_call(&request);
             let own_name = &self.handles.fleet.identity.name;
             let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
@@ -356,13 +328,13 @@ implement_service!(
                     control.examine(context.request(v1::ExamineRequest { node })).await
                 },
             );
-            Ok(Response::new(response.await?))
+            response.await
         }
 
         async fn describe(
             &self,
             request: Request<v1::DescribeRequest>,
-        ) -> Result<Response<v1::DescribeResponse>, Status> {
+        ) -> Result<v1::DescribeResponse, CallError> {
             let context = CallContext::for_idempotent_call(&request);
             let own_name = &self.handles.fleet.identity.name;
             let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
@@ -376,13 +348,13 @@ implement_service!(
                     control.describe(context.request(v1::DescribeRequest { node })).await
                 },
             );
-            Ok(Response::new(response.await?))
+            response.await
         }
 
         async fn zero_ipvs(
             &self,
             request: Request<v1::ZeroIpvsRequest>,
-        ) -> Result<Response<v1::ZeroIpvsResponse>, Status> {
+        ) -> Result<v1::ZeroIpvsResponse, CallError> {
             let context = CallContext::for_non_idempotent_call(&request);
             let message = request.into_inner();
             let response = self.handles.fleet.call_node(
@@ -394,13 +366,13 @@ implement_service!(
                     control.zero_ipvs(context.request(message)).await
                 },
             );
-            Ok(Response::new(response.await?))
+            response.await
         }
 
         async fn restore_ipvs(
             &self,
             request: Request<v1::RestoreIpvsRequest>,
-        ) -> Result<Response<v1::RestoreIpvsResponse>, Status> {
+        ) -> Result<v1::RestoreIpvsResponse, CallError> {
             let context = CallContext::for_non_idempotent_call(&request);
             let message = request.into_inner();
             let response = self.handles.fleet.call_node(
@@ -412,138 +384,129 @@ implement_service!(
                     control.restore_ipvs(context.request(message)).await
                 },
             );
-            Ok(Response::new(response.await?))
+            response.await
         }
 
         async fn sync_pool(
             &self,
             request: Request<Streaming<v1::SyncPoolRequest>>,
-        ) -> Result<Response<push_pool_members::ResponseStream>, Status> {
+        ) -> Result<push_pool_members::ResponseStream, Status> {
             let revoked = watch::wait_for_access_loss(&self.handles.fleet, &request);
             let responses = push_pool_members::sync_pool(&self.handles.pool_sync, request).await?;
             let responses = responses
                 .take_until(self.handles.shutdown.clone().cancelled_owned())
                 .take_until(revoked);
-            Ok(Response::new(Box::pin(responses)))
+            Ok(Box::pin(responses))
         }
 
         async fn save_snapshot(
             &self,
             request: Request<v1::SaveSnapshotRequest>,
-        ) -> Result<Response<backup::ChunkStream>, Status> {
+        ) -> Result<backup::ChunkStream, CallError> {
             let context = CallContext::for_idempotent_call(&request);
             let chunks =
                 backup::stream_snapshot(&self.handles.fleet, &context, request.get_ref().stale)
                     .await?;
-            Ok(Response::new(Box::pin(
-                chunks.take_until(self.handles.shutdown.clone().cancelled_owned()),
-            )))
+            Ok(Box::pin(chunks.take_until(self.handles.shutdown.clone().cancelled_owned())))
         }
 
         async fn create_token(
             &self,
             request: Request<v1::CreateTokenRequest>,
-        ) -> Result<Response<v1::CreateTokenResponse>, Status> {
-            Ok(Response::new(tokens::create_token(&self.handles.pki, request).await?))
+        ) -> Result<v1::CreateTokenResponse, CallError> {
+            tokens::create_token(&self.handles.pki, request).await
         }
 
         async fn list_tokens(
             &self,
             request: Request<v1::ListTokensRequest>,
-        ) -> Result<Response<v1::ListTokensResponse>, Status> {
-            Ok(Response::new(tokens::list_tokens(&self.handles.pki, request).await?))
+        ) -> Result<v1::ListTokensResponse, CallError> {
+            tokens::list_tokens(&self.handles.pki, request).await
         }
 
         async fn revoke_token(
             &self,
             request: Request<v1::RevokeTokenRequest>,
-        ) -> Result<Response<v1::RevokeTokenResponse>, Status> {
-            Ok(Response::new(tokens::revoke_token(&self.handles.pki, request).await?))
+        ) -> Result<v1::RevokeTokenResponse, CallError> {
+            tokens::revoke_token(&self.handles.pki, request).await
         }
 
         async fn list_certificates(
             &self,
             _: Request<v1::ListCertificatesRequest>,
-        ) -> Result<Response<v1::ListCertificatesResponse>, Status> {
-            Ok(Response::new(ca::list_certificates(&self.handles.pki).await))
+        ) -> Result<v1::ListCertificatesResponse, CallError> {
+            Ok(ca::list_certificates(&self.handles.pki).await)
         }
 
         async fn rotate_authority(
             &self,
             request: Request<v1::RotateAuthorityRequest>,
-        ) -> Result<Response<v1::RotateAuthorityResponse>, Status> {
-            Ok(Response::new(ca::rotate_ca(&self.handles.pki, request).await?))
+        ) -> Result<v1::RotateAuthorityResponse, CallError> {
+            ca::rotate_ca(&self.handles.pki, request).await
         }
 
         async fn who_am_i(
             &self,
             request: Request<v1::WhoAmIRequest>,
-        ) -> Result<Response<v1::WhoAmIResponse>, Status> {
-            Ok(Response::new(operator_certificates::who_am_i(&self.handles.fleet, &request)))
+        ) -> Result<v1::WhoAmIResponse, CallError> {
+            Ok(operator_certificates::who_am_i(&self.handles.fleet, &request))
         }
 
         async fn open_page(
             &self,
             request: Request<v1::OpenPageRequest>,
-        ) -> Result<Response<v1::OpenPageResponse>, Status> {
-            Ok(Response::new(ui::login_link::create_login_link(&self.handles.ui, request).await?))
+        ) -> Result<v1::OpenPageResponse, CallError> {
+            ui::login_link::create_login_link(&self.handles.ui, request).await
         }
 
         async fn create_operator(
             &self,
             request: Request<v1::CreateOperatorRequest>,
-        ) -> Result<Response<v1::CreateOperatorResponse>, Status> {
-            Ok(Response::new(
-                operator_certificates::create_operator_certificate(&self.handles.pki, request)
-                    .await?,
-            ))
+        ) -> Result<v1::CreateOperatorResponse, CallError> {
+            operator_certificates::create_operator_certificate(&self.handles.pki, request).await
         }
 
         async fn list_operators(
             &self,
             request: Request<v1::ListOperatorsRequest>,
-        ) -> Result<Response<v1::ListOperatorsResponse>, Status> {
-            Ok(Response::new(
-                operator_certificates::list_operators(&self.handles.pki, request).await?,
-            ))
+        ) -> Result<v1::ListOperatorsResponse, CallError> {
+            operator_certificates::list_operators(&self.handles.pki, request).await
         }
 
         async fn revoke_operator(
             &self,
             request: Request<v1::RevokeOperatorRequest>,
-        ) -> Result<Response<v1::RevokeOperatorResponse>, Status> {
-            Ok(Response::new(
-                operator_certificates::revoke_operator(&self.handles.pki, request).await?,
-            ))
+        ) -> Result<v1::RevokeOperatorResponse, CallError> {
+            operator_certificates::revoke_operator(&self.handles.pki, request).await
         }
 
         async fn get_upgrade(
             &self,
             _: Request<v1::GetUpgradeRequest>,
-        ) -> Result<Response<v1::GetUpgradeResponse>, Status> {
+        ) -> Result<v1::GetUpgradeResponse, CallError> {
             let has_tls = self.handles.doctor.credentials.is_some();
-            Ok(Response::new(upgrade::upgrade_status(&self.handles.fleet, has_tls).await))
+            Ok(upgrade::upgrade_status(&self.handles.fleet, has_tls).await)
         }
 
         async fn finalize_upgrade(
             &self,
             request: Request<v1::FinalizeUpgradeRequest>,
-        ) -> Result<Response<v1::FinalizeUpgradeResponse>, Status> {
-            Ok(Response::new(upgrade::finalize_upgrade(&self.handles.fleet, request).await?))
+        ) -> Result<v1::FinalizeUpgradeResponse, CallError> {
+            upgrade::finalize_upgrade(&self.handles.fleet, request).await
         }
 
         async fn version(
             &self,
             _: Request<v1::VersionRequest>,
-        ) -> Result<Response<v1::VersionResponse>, Status> {
-            Ok(Response::new(v1::VersionResponse {
+        ) -> Result<v1::VersionResponse, CallError> {
+            Ok(v1::VersionResponse {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 node: self.handles.fleet.identity.name.clone(),
                 fleet: self.handles.fleet.identity.fleet.clone(),
                 remembers_requests: true,
                 level: lvsmesh_core::version::LEVEL,
                 commit: lvsmesh_proto::version::commit().to_owned(),
-            }))
+            })
         }
     }
 );

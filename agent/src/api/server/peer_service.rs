@@ -14,7 +14,7 @@ use lvsmesh_proto::internal::v1::{self as wire, JoinRequest, JoinResponse, Verdi
 use tonic::{Request, Response, Status, Streaming};
 
 use super::handler_state::Handles;
-use super::service_macro::{ResponseStream, implement_service};
+use super::service_macro::{ResponseFuture, ResponseStream, implement_service};
 use crate::api::access::ca;
 use crate::api::changes::{change_trace, dry_run, preview_details, try_change};
 use crate::api::members::admission::{
@@ -105,7 +105,8 @@ impl PeerService {
         claim: &Claim,
         batch: &wire::RaftBatch,
     ) -> Result<(), CallError> {
-        let identity = &self.handles.fleet.identity;
+        let Handles { fleet, clone_detector, .. } = &self.handles;
+        let identity = &fleet.identity;
         if batch.fleet != identity.fleet {
             return Err(CallError::Field {
                 field: "fleet",
@@ -121,14 +122,9 @@ impl PeerService {
                 reason: format!("wrong node ID {}: this is node {}", batch.to, identity.id),
             });
         }
-        let (from, view) = (NodeId(batch.from), self.handles.fleet.authenticator().fleet_view());
+        let (from, view) = (NodeId(batch.from), fleet.authenticator().fleet_view());
         let claim = Claim { node: Some(from), epoch: Some(batch.epoch), ..claim.clone() };
-        match self
-            .handles
-            .fleet
-            .check_peer_membership(&view, &self.handles.clone_detector, &claim, batch.incarnation)
-            .await?
-        {
+        match fleet.check_peer_membership(&view, clone_detector, &claim, batch.incarnation).await? {
             Judgement::Member => {}
             Judgement::Outcast(non_member) | Judgement::Mine(non_member) => {
                 return Err(CallError::NoMember(non_member));
@@ -139,9 +135,8 @@ impl PeerService {
                 action: "act as the Raft leader without a vote".to_owned(),
             });
         }
-        self.handles.fleet.raft.record_peer_address(from, &batch.address);
-        self.handles
-            .fleet
+        fleet.raft.record_peer_address(from, &batch.address);
+        fleet
             .raft
             .deliver(from, &batch.messages)
             .map_err(|error| CallError::Field { field: "messages", reason: chain(&error) })
@@ -155,10 +150,7 @@ impl PeerService {
     ) -> Result<JoinResponse, CallError> {
         let (Handles { fleet, joins, .. }, name) = (&self.handles, &candidate.name);
         let _version_lock = fleet.check_joiner_feature_level(name, message.level).await?;
-        enrolment::ensure_document_allows(
-            self.handles.fleet.applied_state().document(),
-            candidate,
-        )?;
+        enrolment::ensure_document_allows(fleet.applied_state().document(), candidate)?;
         if message.lacks_tracking
             && let Some(refusal) = refusal_for_lack_of_tracking(fleet, candidate).await
         {
@@ -193,7 +185,7 @@ implement_service!(
         async fn raft(
             &self,
             request: Request<Streaming<wire::RaftBatch>>,
-        ) -> Result<Response<wire::RaftClosed>, Status> {
+        ) -> Result<wire::RaftClosed, Status> {
             let claim = request.extensions().get::<Claim>().cloned().unwrap_or_default();
             let mut batches =
                 std::pin::pin!(request.into_inner().take_until(self.handles.shutdown.cancelled()));
@@ -201,20 +193,17 @@ implement_service!(
                 let batch = batch?;
                 self.receive_raft_batch(&claim, &batch).await?;
             }
-            Ok(Response::new(wire::RaftClosed {}))
+            Ok(wire::RaftClosed {})
         }
 
-        async fn join(
-            &self,
-            request: Request<JoinRequest>,
-        ) -> Result<Response<JoinResponse>, Status> {
-            Ok(Response::new(self.admit_node(request).await?))
+        async fn join(&self, request: Request<JoinRequest>) -> Result<JoinResponse, CallError> {
+            self.admit_node(request).await
         }
 
         async fn report(
             &self,
             request: Request<wire::ReportRequest>,
-        ) -> Result<Response<wire::ReportResponse>, Status> {
+        ) -> Result<wire::ReportResponse, CallError> {
             let context = CallContext::for_idempotent_call(&request);
             let readiness =
                 Readiness::from(request.get_ref().readiness.clone().unwrap_or_default());
@@ -227,57 +216,53 @@ implement_service!(
             let message = request.into_inner();
             if let Some(report) = &message.addresses {
                 address_report::submit(&self.handles.fleet, &context, report).await?;
-                return Ok(Response::new(wire::ReportResponse {}));
+                return Ok(wire::ReportResponse {});
             }
             let fleet = &self.handles.fleet;
             let commit = || self.readiness_batcher.submit(fleet, readiness.clone());
             fleet.leader.report(&context, message, commit).await?;
-            Ok(Response::new(wire::ReportResponse {}))
+            Ok(wire::ReportResponse {})
         }
 
         async fn self_(
             &self,
             _: Request<wire::SelfRequest>,
-        ) -> Result<Response<wire::SelfResponse>, Status> {
-            Ok(Response::new(self.handles.fleet.local.status()))
+        ) -> Result<wire::SelfResponse, CallError> {
+            Ok(self.handles.fleet.local.status())
         }
 
         async fn last_checks(
             &self,
             request: Request<wire::LastChecksRequest>,
-        ) -> Result<Response<wire::LastChecksResponse>, Status> {
-            Ok(Response::new(self.handles.ui.last_checks.read(request.into_inner()).await))
+        ) -> Result<wire::LastChecksResponse, CallError> {
+            Ok(self.handles.ui.last_checks.read(request.into_inner()).await)
         }
 
         async fn hash_state(
             &self,
             request: Request<wire::HashStateRequest>,
-        ) -> Result<Response<wire::HashStateResponse>, Status> {
-            Ok(Response::new(
-                state_consistency::handle_hash_request(&self.handles.fleet, request.into_inner())
-                    .await,
-            ))
+        ) -> Result<wire::HashStateResponse, CallError> {
+            Ok(state_consistency::handle_hash_request(&self.handles.fleet, request.into_inner())
+                .await)
         }
 
         async fn greet(
             &self,
             request: Request<wire::GreetRequest>,
-        ) -> Result<Response<wire::GreetResponse>, Status> {
+        ) -> Result<wire::GreetResponse, CallError> {
             let claim = request.extensions().get::<Claim>().cloned().unwrap_or_default();
             let wire::GreetRequest { fleet, id, incarnation, epoch } = request.into_inner();
             let own_fleet = &self.handles.fleet.identity.fleet;
             if fleet != *own_fleet {
                 let reason = format!("wrong fleet `{fleet}`: this agent is in fleet `{own_fleet}`");
-                return Err(CallError::Field { field: "fleet", reason }.into());
+                return Err(CallError::Field { field: "fleet", reason });
             }
             let claim = Claim { node: Some(NodeId(id)), epoch: Some(epoch), ..claim };
-            let view = self.handles.fleet.authenticator().fleet_view();
-            let judgement = self
-                .handles
-                .fleet
-                .check_peer_membership(&view, &self.handles.clone_detector, &claim, incarnation)
-                .await;
-            let (verdict, reason) = match judgement.map_err(CallError::from)? {
+            let Handles { fleet, clone_detector, .. } = &self.handles;
+            let view = fleet.authenticator().fleet_view();
+            let judgement =
+                fleet.check_peer_membership(&view, clone_detector, &claim, incarnation).await?;
+            let (verdict, reason) = match judgement {
                 Judgement::Member => (Verdict::Member, String::new()),
                 Judgement::Mine(non_member) => (Verdict::Unspecified, non_member.reason),
                 Judgement::Outcast(non_member) => {
@@ -289,95 +274,87 @@ implement_service!(
                     (verdict, non_member.reason)
                 }
             };
-            Ok(Response::new(wire::GreetResponse { verdict: verdict.into(), reason }))
+            Ok(wire::GreetResponse { verdict: verdict.into(), reason })
         }
 
         async fn merge(
             &self,
             request: Request<wire::MergeRequest>,
-        ) -> Result<Response<wire::MergeResponse>, Status> {
+        ) -> Result<wire::MergeResponse, CallError> {
             check_sender(&request, request.get_ref().from)?;
             local_journal_commit::handle_merge_request(&self.handles.fleet, request.get_ref())
                 .await?;
-            Ok(Response::new(wire::MergeResponse {}))
+            Ok(wire::MergeResponse {})
         }
 
         async fn resign(
             &self,
             request: Request<wire::ResignRequest>,
-        ) -> Result<Response<wire::ResignResponse>, Status> {
+        ) -> Result<wire::ResignResponse, CallError> {
             check_sender(&request, request.get_ref().id)?;
             let deadline = CallContext::for_idempotent_call(&request).deadline;
-            self.handles
-                .fleet
-                .handle_shutdown_notice(
-                    &self.handles.voter_shutdown_notices,
-                    request.into_inner(),
-                    deadline,
-                )
+            let Handles { fleet, voter_shutdown_notices, .. } = &self.handles;
+            fleet
+                .handle_shutdown_notice(voter_shutdown_notices, request.into_inner(), deadline)
                 .await?;
-            Ok(Response::new(wire::ResignResponse {}))
+            Ok(wire::ResignResponse {})
         }
 
         async fn consent(
             &self,
             request: Request<wire::ConsentRequest>,
-        ) -> Result<Response<wire::ConsentResponse>, Status> {
+        ) -> Result<wire::ConsentResponse, CallError> {
             check_sender(&request, request.get_ref().id)?;
-            Ok(Response::new(
-                sole_voter_consent::handle_consent_request(
-                    &self.handles.fleet,
-                    request.into_inner(),
-                )
-                .await,
-            ))
+            Ok(sole_voter_consent::handle_consent_request(
+                &self.handles.fleet,
+                request.into_inner(),
+            )
+            .await)
         }
 
         async fn report_revert(
             &self,
             request: Request<wire::ReportRevertRequest>,
-        ) -> Result<Response<wire::ReportRevertResponse>, Status> {
+        ) -> Result<wire::ReportRevertResponse, CallError> {
             check_sender(&request, request.get_ref().id)?;
             routing_rollback::handle_revert_report(&self.handles.fleet, request.into_inner())
                 .await?;
-            Ok(Response::new(wire::ReportRevertResponse {}))
+            Ok(wire::ReportRevertResponse {})
         }
 
         async fn report_routes(
             &self,
             request: Request<wire::RouteReports>,
-        ) -> Result<Response<wire::ReportRoutesResponse>, Status> {
+        ) -> Result<wire::ReportRoutesResponse, CallError> {
             let fleet = &self.handles.fleet;
             check_sender(&request, request.get_ref().node)?;
-            Ok(Response::new(
-                director_heartbeat::handle_heartbeat(fleet, request.into_inner()).await?,
-            ))
+            director_heartbeat::handle_heartbeat(fleet, request.into_inner()).await
         }
 
         async fn watch_self(
             &self,
             request: Request<wire::SelfRequest>,
-        ) -> Result<Response<ResponseStream<wire::SelfResponse>>, Status> {
+        ) -> Result<ResponseStream<wire::SelfResponse>, CallError> {
             let Handles { fleet, reconcile_report, shutdown, .. } = &self.handles;
             let reports =
                 status_reports::stream_own_status(fleet.clone(), reconcile_report.clone())
                     .take_until(shutdown.clone().cancelled_owned())
                     .take_until(wait_for_access_loss(fleet, &request));
-            Ok(Response::new(reports.map(Ok).boxed()))
+            Ok(reports.map(Ok).boxed())
         }
 
         async fn status_reports(
             &self,
             _: Request<wire::StatusReportsRequest>,
-        ) -> Result<Response<wire::StatusReportsResponse>, Status> {
+        ) -> Result<wire::StatusReportsResponse, CallError> {
             let reports = self.handles.fleet.current_reports().into_iter().collect();
-            Ok(Response::new(wire::StatusReportsResponse { reports }))
+            Ok(wire::StatusReportsResponse { reports })
         }
 
         async fn ping(
             &self,
             request: Request<wire::PingRequest>,
-        ) -> Result<Response<wire::PingResponse>, Status> {
+        ) -> Result<wire::PingResponse, CallError> {
             if let Some(hint) = request.get_ref().hint {
                 check_sender(&request, hint.node)?;
                 self.handles.hints.receive(hint);
@@ -387,31 +364,27 @@ implement_service!(
                 incarnation: offer.incarnation.unwrap_or_default(),
                 addresses: offer.addresses.iter().map(ToString::to_string).collect(),
             });
-            Ok(Response::new(wire::PingResponse { offer }))
+            Ok(wire::PingResponse { offer })
         }
 
         async fn sync_log(
             &self,
             _: Request<wire::SyncLogRequest>,
-        ) -> Result<Response<wire::SyncLogResponse>, Status> {
-            Ok(Response::new(wire::SyncLogResponse {
-                written: self.handles.fleet.raft.sync().await,
-            }))
+        ) -> Result<wire::SyncLogResponse, CallError> {
+            Ok(wire::SyncLogResponse { written: self.handles.fleet.raft.sync().await })
         }
 
         async fn rejoin(
             &self,
             request: Request<wire::RejoinRequest>,
-        ) -> Result<Response<wire::RejoinResponse>, Status> {
-            Ok(Response::new(
-                crate::api::members::rejoin::authorize_rejoin(&self.handles.pki, request).await?,
-            ))
+        ) -> Result<wire::RejoinResponse, CallError> {
+            crate::api::members::rejoin::authorize_rejoin(&self.handles.pki, request).await
         }
 
         async fn announce(
             &self,
             request: Request<wire::AnnounceRequest>,
-        ) -> Result<Response<wire::AnnounceResponse>, Status> {
+        ) -> Result<wire::AnnounceResponse, CallError> {
             let (fleet, message) = (&self.handles.fleet, request.get_ref());
             if let Some(notice) = &message.notice {
                 check_sender(&request, notice.from)?;
@@ -422,103 +395,90 @@ implement_service!(
             } else {
                 fleet.failback.record_manual_move(&SetName::new(&message.failover_set));
             }
-            Ok(Response::new(wire::AnnounceResponse {}))
+            Ok(wire::AnnounceResponse {})
         }
 
         async fn probe(
             &self,
             request: Request<wire::ProbeRequest>,
-        ) -> Result<Response<wire::ProbeResponse>, Status> {
-            let request = request.into_inner();
-            Ok(Response::new(
-                probe_server::handle_probe_request(
-                    &self.handles.fleet,
-                    &self.handles.allowed_programs,
-                    request,
-                )
-                .await?,
-            ))
+        ) -> Result<wire::ProbeResponse, CallError> {
+            let (fleet, programs) = (&self.handles.fleet, &self.handles.allowed_programs);
+            probe_server::handle_probe_request(fleet, programs, request.into_inner()).await
         }
 
         async fn second_opinion(
             &self,
             request: Request<wire::SecondOpinionRequest>,
-        ) -> Result<Response<wire::ProbeResponse>, Status> {
+        ) -> Result<wire::ProbeResponse, CallError> {
             let (fleet, programs) = (&self.handles.fleet, &self.handles.allowed_programs);
-            Ok(Response::new(
-                probe_server::second_opinion(fleet, programs, request.get_ref()).await?,
-            ))
+            probe_server::second_opinion(fleet, programs, request.get_ref()).await
         }
 
         async fn foresee(
             &self,
             request: Request<wire::ForeseeRequest>,
-        ) -> Result<Response<wire::ForeseeResponse>, Status> {
+        ) -> Result<wire::ForeseeResponse, CallError> {
             let wire::ForeseeRequest { entry, revision } = request.into_inner();
             let node =
                 dry_run::preview_entry(&self.handles.kernel_reader, &entry, revision).await?;
-            Ok(Response::new(wire::ForeseeResponse { node: Some(node) }))
+            Ok(wire::ForeseeResponse { node: Some(node) })
         }
 
         async fn preview_details(
             &self,
             request: Request<wire::PreviewDetailsRequest>,
-        ) -> Result<Response<wire::PreviewDetailsResponse>, Status> {
-            Ok(Response::new(
-                preview_details::read(&self.handles.fleet, request.into_inner()).await,
-            ))
+        ) -> Result<wire::PreviewDetailsResponse, CallError> {
+            Ok(preview_details::read(&self.handles.fleet, request.into_inner()).await)
         }
 
         async fn try_change(
             &self,
             request: Request<wire::TryChangeRequest>,
-        ) -> Result<Response<wire::TryChangeResponse>, Status> {
+        ) -> Result<wire::TryChangeResponse, CallError> {
             let (fleet, programs) = (&self.handles.fleet, &self.handles.allowed_programs);
-            Ok(Response::new(
-                try_change::handle_request(fleet, programs, request.into_inner()).await?,
-            ))
+            try_change::handle_request(fleet, programs, request.into_inner()).await
         }
 
         async fn recall(
             &self,
             request: Request<wire::RecallRequest>,
-        ) -> Result<Response<wire::RecallResponse>, Status> {
-            Ok(Response::new(change_trace::local_spans(&self.handles.traces, request.get_ref())))
+        ) -> Result<wire::RecallResponse, CallError> {
+            Ok(change_trace::local_spans(&self.handles.traces, request.get_ref()))
         }
 
         async fn enrol(
             &self,
             request: Request<wire::EnrolRequest>,
-        ) -> Result<Response<wire::EnrolResponse>, Status> {
+        ) -> Result<wire::EnrolResponse, CallError> {
             let Handles { pki, joins, .. } = &self.handles;
-            Ok(Response::new(enrolment::enrol_node(pki, joins, request).await?))
+            enrolment::enrol_node(pki, joins, request).await
         }
 
         async fn renew(
             &self,
             request: Request<wire::RenewRequest>,
-        ) -> Result<Response<wire::RenewResponse>, Status> {
-            Ok(Response::new(enrolment::renew_node_certificate(&self.handles.pki, &request)?))
+        ) -> Result<wire::RenewResponse, CallError> {
+            enrolment::renew_node_certificate(&self.handles.pki, &request)
         }
 
         async fn fetch_lease_key(
             &self,
             request: Request<wire::FetchLeaseKeyRequest>,
-        ) -> Result<Response<wire::FetchLeaseKeyResponse>, Status> {
-            Ok(Response::new(ca::fetch_lease_key(&self.handles.pki, request.get_ref())?))
+        ) -> Result<wire::FetchLeaseKeyResponse, CallError> {
+            ca::fetch_lease_key(&self.handles.pki, request.get_ref())
         }
 
         async fn entrust(
             &self,
             request: Request<wire::EntrustRequest>,
-        ) -> Result<Response<wire::EntrustResponse>, Status> {
-            Ok(Response::new(enrolment::share_ca_key(&self.handles.pki, &request)?))
+        ) -> Result<wire::EntrustResponse, CallError> {
+            enrolment::share_ca_key(&self.handles.pki, &request)
         }
 
         async fn compare(
             &self,
             request: Request<wire::CompareRequest>,
-        ) -> Result<Response<wire::CompareResponse>, Status> {
+        ) -> Result<wire::CompareResponse, CallError> {
             let digests = parse_connection_digests(request.get_ref())?;
             let doing = "compare the IPVS connections";
             let result = failback::synced_connections::handle_compare_request(
@@ -526,17 +486,15 @@ implement_service!(
                 failback::synced_connections::max_entries(request.get_ref()),
             )
             .await;
-            Ok(Response::new(
-                result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))?,
-            ))
+            result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))
         }
 
         async fn send_syns(
             &self,
             request: Request<wire::SendSynsRequest>,
-        ) -> Result<Response<wire::SendSynsResponse>, Status> {
+        ) -> Result<wire::SendSynsResponse, Status> {
             let response = self.handles.data_path.send_syns(request.into_inner()).await;
-            response.map(Response::new).ok_or_else(|| {
+            response.ok_or_else(|| {
                 Status::failed_precondition("cannot probe these addresses from here")
             })
         }
@@ -544,16 +502,14 @@ implement_service!(
         async fn order(
             &self,
             request: Request<wire::OrderRequest>,
-        ) -> Result<Response<wire::OrderResponse>, Status> {
+        ) -> Result<wire::OrderResponse, CallError> {
             let doing = "read the order of real servers";
             let result = hash_scheduler_sync::handle_order_request(
                 &self.handles.hash_scheduler_sync,
                 &request.into_inner(),
             )
             .await;
-            Ok(Response::new(
-                result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))?,
-            ))
+            result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))
         }
     }
 );

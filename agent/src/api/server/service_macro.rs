@@ -3,8 +3,13 @@
 pub(crate) type ResponseStream<T> =
     futures_util::stream::BoxStream<'static, Result<T, tonic::Status>>;
 
+pub(crate) type ResponseFuture<'a, T> =
+    futures_util::future::BoxFuture<'a, Result<tonic::Response<T>, tonic::Status>>;
+
 /// Takes the place of `#[tonic::async_trait]` on the `impl` of a service. Associated types come first, and the
 /// methods cannot name them through `Self`. The `impl` needs a doc comment, because rustfmt skips it otherwise.
+/// A method returns the response's message, or an error that converts to a `Status`.
+/// [`ResponseFuture`] must be in scope.
 ///
 /// That attribute gives each method its own lifetime bounds, under which rustc proves again that everything in the
 /// method's future is `Send`. Here the future is boxed in a function without bounds, so that the proofs are shared.
@@ -13,11 +18,14 @@ macro_rules! implement_service {
         $(#[$doc:meta])+
         impl $api:ident for $service:ident {
             $(type $stream:ident = $stream_type:ty;)*
-            $(async fn $name:ident(&$this:ident, $request:tt: $input:ty $(,)?) -> $output:ty $body:block)*
+            $(
+                async fn $name:ident(&$this:ident, $request:tt: $input:ty $(,)?)
+                    -> Result<$message:ty, $error:ty> $body:block
+            )*
         }
     ) => {
         impl $service {
-            $(async fn $name(&$this, $request: $input) -> $output $body)*
+            $(async fn $name(&$this, $request: $input) -> Result<$message, $error> $body)*
         }
 
         $(#[$doc])+
@@ -27,9 +35,9 @@ macro_rules! implement_service {
                 fn $name<'service: 'call, 'call>(
                     &'service self,
                     request: $input,
-                ) -> futures_util::future::BoxFuture<'call, $output> {
-                    fn boxed(service: &$service, request: $input) -> futures_util::future::BoxFuture<'_, $output> {
-                        Box::pin(service.$name(request))
+                ) -> ResponseFuture<'call, $message> {
+                    fn boxed(service: &$service, request: $input) -> ResponseFuture<'_, $message> {
+                        Box::pin(async move { Ok(tonic::Response::new(service.$name(request).await?)) })
                     }
                     boxed(self, request)
                 }
