@@ -112,10 +112,7 @@ impl Api {
         let Handles { fleet, pki, shutdown, .. } = &handles;
         let credentials = pki.credentials.as_ref();
         let authorization = match credentials {
-            Some(_) => Authorization::Certificates {
-                fleet: fleet.identity.fleet.clone(),
-                state: fleet.raft.state.clone(),
-            },
+            Some(_) => Authorization::Certificates { fleet: fleet.identity.fleet.clone() },
             None => Authorization::Anybody,
         };
         let control = ControlService::new(handles.clone());

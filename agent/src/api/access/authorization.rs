@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tonic::Status;
 use tonic::transport::CertificateDer;
 use tonic::transport::server::{TcpConnectInfo, TlsConnectInfo};
-use tower::{Layer, Service};
+use tower::Service;
 use tracing::{Instrument, Span, field, info_span};
 
 use Access::{
@@ -171,11 +171,7 @@ pub(crate) fn is_prometheus_endpoint(path: &str) -> bool {
 #[derive(Clone, Debug)]
 pub(crate) enum Authorization {
     /// Accepts callers with a certificate of this fleet. Nodes must also be members.
-    Certificates {
-        fleet: String,
-        /// Used to check membership.
-        state: watch::Receiver<Applied>,
-    },
+    Certificates { fleet: String },
     /// Accepts the machine's administrator on the Unix socket, as an admin on a director and as a viewer elsewhere.
     Local {
         id: NodeId,
@@ -249,7 +245,7 @@ impl Authorization {
             .ok_or_else(|| CallError::NoSuchCall { path: path.to_owned() })?;
         let viewer_grant = Grant { role: Viewer, only: None };
         let fleet = match self {
-            Self::Certificates { fleet, .. } => fleet,
+            Self::Certificates { fleet } => fleet,
             Self::Anybody => {
                 call.identify_agent(rpc, view)?;
                 return Ok((Caller::Unverified, Grant { role: Admin, ..viewer_grant }, rpc));
@@ -419,22 +415,6 @@ pub(crate) fn permissions(role: OperatorRole, own_node: Option<&str>) -> Vec<v1:
         })
     };
     RPCS.into_iter().filter_map(permission).collect()
-}
-
-impl<S> Layer<S> for Authorization {
-    type Service = Guarded<S>;
-
-    fn layer(&self, inner: S) -> Guarded<S> {
-        let applied = match self {
-            Self::Certificates { state, .. } | Self::Local { state, .. } => state.clone(),
-            Self::Anybody => watch::channel(Applied::default()).1,
-        };
-        let view = move || FleetView {
-            state: Arc::clone(&applied.borrow().state),
-            ..FleetView::default()
-        };
-        self.wrap_service(Authenticator::new(view), inner)
-    }
 }
 
 /// A service wrapped in the authorization check.

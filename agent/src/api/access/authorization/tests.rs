@@ -8,7 +8,17 @@ use super::*;
 use crate::fixtures::{LVS_1, TestFleet, WEB_1};
 use crate::tls::credentials::tests::TestCa as Issuer;
 
-impl Authorization {
+/// A policy, and the state against which it identifies callers.
+struct Listener {
+    authorization: Authorization,
+    state: watch::Receiver<Applied>,
+}
+
+impl Listener {
+    fn with_certificates(fleet: &str, state: watch::Receiver<Applied>) -> Self {
+        Self { authorization: Authorization::Certificates { fleet: fleet.into() }, state }
+    }
+
     /// Authorizes a request without identity headers.
     fn authorize_without_identity_headers(
         &self,
@@ -24,7 +34,9 @@ impl Authorization {
             addressed_node: None,
             sender: None,
         };
-        self.authorize(&mut call, &self.layer(()).authenticator.fleet_view())
+        let view =
+            FleetView { state: Arc::clone(&self.state.borrow().state), ..FleetView::default() };
+        self.authorization.authorize(&mut call, &view)
     }
 }
 
@@ -88,7 +100,7 @@ fn each_role_can_call_only_its_permitted_rpcs() {
     };
     let (fleet, issuer) = (TestFleet::new(), Issuer::new());
     let (_state, state) = watch::channel(fleet.applied());
-    let authorization = Authorization::Certificates { fleet: "blue".into(), state };
+    let authorization = Listener::with_certificates("blue", state);
     let ada = "spiffe://blue/operator/ada";
     let node = issue_der(&issuer, &["spiffe://blue/node/lvs-1"]);
     let roleless_cert = issue_der(&issuer, &[ada]);
@@ -141,7 +153,7 @@ fn each_role_can_call_only_its_permitted_rpcs() {
 fn certificate_without_a_role_is_an_admins_only_below_cluster_version_11() {
     let (fleet, issuer, ada) = (TestFleet::new(), Issuer::new(), "spiffe://blue/operator/ada");
     let (sender, state) = watch::channel(fleet.applied());
-    let authorization = Authorization::Certificates { fleet: "blue".into(), state };
+    let authorization = Listener::with_certificates("blue", state);
     let role_of = |uris: &[&str]| {
         let (path, certificate) = ("/lvsmesh.v1.Control/Get", issue_der(&issuer, uris));
         let decision =
@@ -162,7 +174,7 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
     let der = |uri: &str| issue_der(&issuer, &[uri]);
     let fleet = TestFleet::new();
     let (sender, state) = watch::channel(fleet.applied());
-    let authorization = Authorization::Certificates { fleet: "web".into(), state };
+    let authorization = Listener::with_certificates("web", state);
     let (control, peer) = ("/lvsmesh.v1.Control/Apply", "/lvsmesh.internal.v1.Peer/Join");
 
     let (status_path, report) = ("/lvsmesh.v1.Control/Status", "/lvsmesh.internal.v1.Peer/Report");
@@ -266,8 +278,12 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
         let is_open_to_anybody = ["Enrol", "Renew"].iter().any(|call| rpc.path.ends_with(call));
         assert_eq!(is_allowed, is_open_to_anybody, "{} without a certificate", rpc.path);
     }
-    let (caller, ..) =
-        Authorization::Anybody.authorize_without_identity_headers(peer, None, None).unwrap();
+    let (caller, ..) = Listener {
+        authorization: Authorization::Anybody,
+        state: watch::channel(Applied::default()).1,
+    }
+    .authorize_without_identity_headers(peer, None, None)
+    .unwrap();
     assert_eq!(caller, Caller::Unverified);
 }
 
@@ -275,8 +291,10 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
 fn local_root_is_admin_on_director_and_viewer_on_real_server() {
     let fleet = TestFleet::new();
     let (_state, state) = watch::channel(fleet.applied());
-    let local_on =
-        |id, name: &str| Authorization::Local { id, name: name.into(), state: state.clone() };
+    let local_on = |id, name: &str| Listener {
+        authorization: Authorization::Local { id, name: name.into(), state: state.clone() },
+        state: state.clone(),
+    };
     #[rustfmt::skip]
     let cases = [
         // node                 path                                 error
