@@ -119,7 +119,7 @@ pub(crate) async fn validate_change(
     document: &Arc<Document>,
 ) -> Result<(), CallError> {
     let faults = document_jobs::compare(state, document, change_faults).await;
-    if faults.is_empty() { Ok(()) } else { Err(CallError::Document(v1::Faults::from(&*faults))) }
+    if faults.is_empty() { Ok(()) } else { Err(CallError::invalid_document(&faults)) }
 }
 
 fn change_faults(state: &State, document: &Document) -> Vec<Fault> {
@@ -206,7 +206,7 @@ fn refuse_rollback_into_trial(document: &Document, state: &State) -> Result<(), 
     let pending_target = state.pending_change().map(|pending| &pending.before);
     let mut targets = [state.declared_document()].into_iter().chain(pending_target);
     match targets.find_map(|target| trials::rollback_fault(target, document)) {
-        Some(fault) => Err(CallError::Document(v1::Faults::from(&[fault][..]))),
+        Some(fault) => Err(CallError::invalid_document(&[fault])),
         None => Ok(()),
     }
 }

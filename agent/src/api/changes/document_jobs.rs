@@ -50,7 +50,7 @@ async fn validate_then(
 ) -> Result<Arc<Document>, CallError> {
     let input_len = wire.encoded_len();
     let job = move || wire.validate(MAX_KEPT_FAULTS).and_then(finish);
-    queue::API.run(input_len, job).await.map(Arc::new).map_err(|found| CallError::DocumentInPart {
+    queue::API.run(input_len, job).await.map(Arc::new).map_err(|found| CallError::Document {
         first: v1::Faults::from(&*found.faults),
         count: found.count,
     })

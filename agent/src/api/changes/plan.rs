@@ -127,8 +127,10 @@ async fn plan_locally(
     } = request;
     if let Some(failures) = simulate {
         if document.is_some() || expected_revision.is_some() || !node.is_empty() || clients_only {
-            let reason = "cannot be combined with other fields".to_owned();
-            return Err(CallError::Field { field: "simulate", reason });
+            return Err(CallError::invalid_field(
+                "simulate",
+                "cannot be combined with other fields",
+            ));
         }
         return simulate_on_live_fleet(&kernel.fleet, failures).await;
     }

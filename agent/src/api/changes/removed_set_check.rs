@@ -7,7 +7,6 @@ use lvsmesh_core::document::Fault;
 use lvsmesh_core::fleet::membership;
 use lvsmesh_core::model::{Document, Member, NodeId, Vip};
 use lvsmesh_core::state::State;
-use lvsmesh_proto::v1;
 
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
@@ -21,7 +20,7 @@ pub(crate) async fn check(fleet: &FleetHandle, document: &Document) -> Result<()
         return Ok(());
     }
     let fault = find_fault(&state, &fleet.query_directors().await, document);
-    fault.map_or(Ok(()), |fault| Err(CallError::Document(v1::Faults::from(&[fault][..]))))
+    fault.map_or(Ok(()), |fault| Err(CallError::invalid_document(&[fault])))
 }
 
 /// Returns a fault for the first existing group from which items would exclude all directors that can serve it now.

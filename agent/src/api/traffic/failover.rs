@@ -26,7 +26,7 @@ pub(crate) async fn failover(
             overrule_silence(handover, &set, target).await;
         }
     } else if message.force && message.to.is_empty() {
-        return Err(CallError::Field { field: "force", reason: "it needs `to`".to_owned() });
+        return Err(CallError::invalid_field("force", "it needs `to`"));
     }
     if !set.is_default() {
         return set_failover::failover(&handover.fleet, &context, &set, message).await;

@@ -106,7 +106,8 @@ async fn serve_stream(
             message = messages.message() => {
                 let Some(message) = message? else { return Ok(()) };
                 if !message.pool.is_empty() && message.pool != pool {
-                    return Err(invalid_field("pool", format!("this SyncPool stream is for pool `{pool}`, not for `{}`", message.pool)).into());
+                    let reason = format!("this SyncPool stream is for pool `{pool}`, not for `{}`", message.pool);
+                    return Err(CallError::invalid_field("pool", reason).into());
                 }
                 require_push_pool(fleet, pool)?;
                 client.push(Some(parse_real_servers(pool, &message)?));
@@ -135,20 +136,20 @@ fn require_push_pool(fleet: &FleetHandle, name: &str) -> Result<String, CallErro
     let state = fleet.applied_state();
     match state.document().pool(name).map(|pool| &pool.source) {
         Some(PoolSource::Discovery(Discovery::Push)) => Ok(name.to_owned()),
-        Some(_) => Err(invalid_field(
+        Some(_) => Err(CallError::invalid_field(
             "pool",
             format!(
                 "pool `{name}` does not use `push` discovery; set `discovery: {{ push: {{}} }}` in the document"
             ),
         )),
-        None => Err(invalid_field("pool", format!("pool `{name}` not found"))),
+        None => Err(CallError::invalid_field("pool", format!("pool `{name}` not found"))),
     }
 }
 
 fn parse_real_servers(pool: &str, message: &SyncPoolRequest) -> Result<Vec<RealServer>, CallError> {
     if message.real_servers.len() > MAX_REAL_SERVERS {
         let count = message.real_servers.len();
-        return Err(invalid_field(
+        return Err(CallError::invalid_field(
             "real_servers",
             format!(
                 "{count} real servers for pool `{pool}` exceed the limit of {MAX_REAL_SERVERS}"
@@ -164,21 +165,17 @@ fn parse_real_servers(pool: &str, message: &SyncPoolRequest) -> Result<Vec<RealS
                 let socket_addr = SocketAddr::new(address, port);
                 Ok(RealServer::new(socket_addr.ip(), socket_addr.port(), weight))
             }
-            Some(_) => Err(invalid_field(
+            Some(_) => Err(CallError::invalid_field(
                 "real_servers",
                 format!("entry {}: invalid weight {weight}: expected 0 to 65535", index + 1),
             )),
-            None => Err(invalid_field(
+            None => Err(CallError::invalid_field(
                 "real_servers",
                 format!("entry {}: invalid address {address:?} or port {}", index + 1, server.port),
             )),
         }
     };
     message.real_servers.iter().enumerate().map(parse_entry).collect()
-}
-
-fn invalid_field(field: &'static str, reason: String) -> CallError {
-    CallError::Field { field, reason }
 }
 
 /// Returns the pool's current discovery status and number of real servers.

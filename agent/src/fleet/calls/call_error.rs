@@ -7,6 +7,7 @@ mod details;
 mod status;
 
 use lvsmesh_core::command::{Outcome, Rejection};
+use lvsmesh_core::document::Fault;
 use lvsmesh_core::fleet::peer_identity::Mismatch;
 use lvsmesh_core::pki::join_tokens::TokenRefusal;
 use lvsmesh_core::pki::operators::OperatorRole;
@@ -113,11 +114,7 @@ pub enum CallError {
     /// No member has this node ID and the caller's TLS key.
     #[error("node {id} is not a fleet member, or its TLS key is not the one registered for it")]
     UnknownKey { id: u64 },
-    /// The caller requested the CA key, but is not a director with a registered TLS key.
-    #[error(
-        "{peer} is not a director of this fleet, or its TLS key is not the one registered for it"
-    )]
-    NotEntrusted { peer: Peer },
+
     /// The source address is rate-limited after too many invalid tokens.
     #[error("too many invalid tokens from {source_address}")]
     TooManyTries {
@@ -143,12 +140,9 @@ pub enum CallError {
         /// Why the field is invalid, including the value and the limit.
         reason: String,
     },
-    /// The document failed validation.
-    #[error("{}", describe_fault_count(.0.faults.len()))]
-    Document(v1::Faults),
-    /// The document failed validation, and only its first faults were kept.
+    /// The document failed validation. `first` may have fewer than all `count` faults.
     #[error("{}", describe_fault_count(*count))]
-    DocumentInPart { first: v1::Faults, count: usize },
+    Document { first: v1::Faults, count: usize },
     /// The command was committed, but the state machine rejected it, so nothing changed.
     #[error(transparent)]
     Rejected(#[from] Rejection),
@@ -295,13 +289,12 @@ fn describe_older_client(level: Option<u32>, needed: u32, key: Option<&str>) -> 
 }
 
 impl CallError {
-    /// Returns the known faults of an invalid document, and the number of all.
-    fn document_faults(&self) -> Option<(&[v1::Fault], usize)> {
-        if let Self::Document(all) = self {
-            return Some((&all.faults, all.faults.len()));
-        }
-        let Self::DocumentInPart { first, count } = self else { return None };
-        Some((&first.faults, *count))
+    pub(crate) fn invalid_field(field: &'static str, reason: impl Into<String>) -> Self {
+        Self::Field { field, reason: reason.into() }
+    }
+
+    pub(crate) fn invalid_document(faults: &[Fault]) -> Self {
+        Self::Document { first: faults.into(), count: faults.len() }
     }
 
     /// Returns the internal error for an outcome that the proposed command cannot produce.
@@ -330,7 +323,6 @@ impl CallError {
             | Self::NotOwn { .. }
             | Self::DrainedByOthers { .. }
             | Self::UnknownKey { .. }
-            | Self::NotEntrusted { .. }
             | Self::NeedsToken
             | Self::Rejected(Rejection::Token(_)) => Code::PermissionDenied,
             Self::TooManyTries { .. }
@@ -342,8 +334,7 @@ impl CallError {
             | Self::AddressTaken { .. }
             | Self::ReplacementRefused { .. } => Code::AlreadyExists,
             Self::Field { .. }
-            | Self::Document(_)
-            | Self::DocumentInPart { .. }
+            | Self::Document { .. }
             | Self::Rejected(Rejection::OtherFleet { .. }) => Code::InvalidArgument,
             Self::Rejected(Rejection::Stale { .. }) => Code::Aborted,
             Self::UnknownNode { .. }
@@ -398,7 +389,7 @@ impl CallError {
         match self {
             Self::NoCertificate => Some("use a client certificate signed by the fleet's CA".to_owned()),
             Self::Nobody(_) => Some("issue the client certificate with the URI spiffe://FLEET/operator/NAME; for more than reading, add a role URI such as lvsmesh:role/admin".to_owned()),
-            Self::Document(_) | Self::DocumentInPart { .. } => {
+            Self::Document { .. } => {
                 Some("fix the document; nothing was changed".to_owned())
             }
             Self::TooManyWatches { .. } => Some("close unused watches, or connect to another agent".to_owned()),
@@ -528,7 +519,6 @@ impl CallError {
             | Self::NotDirector { .. }
             | Self::NoAuthorityKey
             | Self::NoLeaseKey { .. }
-            | Self::NotEntrusted { .. }
             | Self::Field { .. }
             | Self::Rejected(Rejection::OtherFleet { .. })
             | Self::Internal { .. }
@@ -566,7 +556,6 @@ impl CallError {
             | Self::NoAuthorityKey
             | Self::NeedsToken
             | Self::UnknownKey { .. }
-            | Self::NotEntrusted { .. }
             | Self::TooManyTries { .. }
             | Self::NameTaken { .. }
             | Self::AddressTaken { .. }
@@ -581,8 +570,7 @@ impl CallError {
             | Self::NotOwn { .. }
             | Self::DrainedByOthers { .. }
             | Self::Field { .. }
-            | Self::Document(_)
-            | Self::DocumentInPart { .. }
+            | Self::Document { .. }
             | Self::TooManyWatches { .. }
             | Self::Rejected(_)
             | Self::NoTrial

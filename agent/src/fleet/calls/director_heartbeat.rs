@@ -38,10 +38,8 @@ pub(crate) async fn handle_heartbeat(
     }
     let (state, node) = (fleet.applied_state(), NodeId(request.node));
     let director = state.member(node).filter(|it| it.is_director());
-    let director = director.ok_or_else(|| CallError::Field {
-        field: "node",
-        reason: "expected a director".to_owned(),
-    })?;
+    let director =
+        director.ok_or_else(|| CallError::invalid_field("node", "expected a director"))?;
     let reports: Result<Vec<RouteReport>, _> =
         request.reports.into_iter().map(TryInto::try_into).collect();
     let mut reports =

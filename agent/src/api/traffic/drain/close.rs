@@ -14,10 +14,7 @@ use crate::fleet::handle::FleetHandle;
 /// Refuses a request to close a drain, now or later, that the fleet cannot fulfil.
 pub(super) fn check_request(state: &State, request: &v1::DrainRequest) -> Result<(), CallError> {
     if request.close && request.undo {
-        return Err(CallError::Field {
-            field: "close",
-            reason: "conflicts with `undo`".to_owned(),
-        });
+        return Err(CallError::invalid_field("close", "conflicts with `undo`"));
     }
     if (request.close || request.will_close) && !state.allows(Feature::CLOSED_DRAINS) {
         return Err(CallError::NotFinalized {

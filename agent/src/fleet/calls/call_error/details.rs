@@ -31,8 +31,8 @@ pub(super) fn error_details(error: &CallError) -> ErrorDetails {
     if let CallError::Field { field, reason } = error {
         details.add_bad_request_violation(*field, shorten_message(reason.clone()));
     }
-    if let Some((faults, _)) = error.document_faults() {
-        details.set_bad_request(field_violations(faults));
+    if let CallError::Document { first, .. } = error {
+        details.set_bad_request(field_violations(&first.faults));
     }
     if let CallError::TooManyTries { seconds, .. } = error {
         details.set_retry_info(Some(Duration::from_secs(*seconds)));
@@ -84,7 +84,7 @@ fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, S
             ("CERTIFICATES_FROM_ELSEWHERE", vec![])
         }
         CallError::NoLeaseKey { .. } | CallError::NoAuthorityKey => ("KEY_NOT_HERE", vec![]),
-        CallError::UnknownKey { .. } | CallError::NotEntrusted { .. } => ("OTHER_KEY", vec![]),
+        CallError::UnknownKey { .. } => ("OTHER_KEY", vec![]),
         CallError::NeedsToken => ("TOKEN_NEEDED", vec![]),
         CallError::Rejected(Rejection::Token(refusal)) => (token_refusal_reason(refusal), vec![]),
         CallError::UnknownToken { id } => ("UNKNOWN_TOKEN", vec![("token", id.clone())]),
@@ -100,10 +100,7 @@ fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, S
         }
         CallError::AddressTaken { name, .. } => ("ADDRESS_TAKEN", node(name)),
         CallError::Field { .. } => ("INVALID_FIELD", vec![]),
-        CallError::Document(faults) => {
-            ("INVALID_DOCUMENT", vec![("faults", faults.faults.len().to_string())])
-        }
-        CallError::DocumentInPart { count, .. } => {
+        CallError::Document { count, .. } => {
             ("INVALID_DOCUMENT", vec![("faults", count.to_string())])
         }
         CallError::Rejected(Rejection::Stale { expected, actual, .. }) => {
@@ -177,7 +174,7 @@ mod tests {
 
     #[test]
     fn details_contain_reason_metadata_violations_and_retry_delay() {
-        let status = Status::from(CallError::Field { field: "message", reason: "too long".into() });
+        let status = Status::from(CallError::invalid_field("message", "too long"));
         assert_eq!((status.code(), status.message()), (Code::InvalidArgument, "message: too long"));
         let details = status.get_error_details();
         let info = details.error_info().unwrap();

@@ -28,8 +28,8 @@ impl From<CallError> for Status {
         if let Some(reason) = error.reason() {
             trailers.insert(REASON, MetadataValue::from_static(reason));
         }
-        if let Some((faults, count)) = error.document_faults() {
-            let faults = truncate_faults(faults, count);
+        if let CallError::Document { first, count } = &error {
+            let faults = truncate_faults(&first.faults, *count);
             trailers.insert_bin(FAULTS, MetadataValue::from_bytes(&faults.encode_to_vec()));
         }
         if let CallError::Rejected(Rejection::Stale { since, .. }) = &error {
@@ -138,7 +138,7 @@ mod tests {
             hint: "did you mean `wlc`?".into(),
         };
         let faults = v1::Faults { faults: (0..1000).map(fault).collect() };
-        let status = Status::from(CallError::Document(faults));
+        let status = Status::from(CallError::Document { first: faults, count: 1000 });
 
         let trailer = status.metadata().get_bin(FAULTS).unwrap().to_bytes().unwrap();
         assert!(trailer.len() <= MAX_TRAILER_LEN, "{}", trailer.len());
