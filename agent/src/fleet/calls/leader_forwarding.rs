@@ -390,30 +390,14 @@ pub(crate) fn map_remote_status(status: Status) -> CallError {
     // have been executed.
     let is_transport_error =
         status.metadata().get_bin(trailers::HINT).is_none() && reason(&status).is_none();
-    match status.code() {
+    let may_be_interrupted = matches!(
+        status.code(),
         Code::Unavailable | Code::Unknown | Code::Cancelled | Code::DeadlineExceeded
-            if is_transport_error =>
-        {
-            CallError::Unconfirmed { quorum: true }
-        }
-        Code::Ok
-        | Code::Cancelled
-        | Code::Unknown
-        | Code::InvalidArgument
-        | Code::DeadlineExceeded
-        | Code::NotFound
-        | Code::AlreadyExists
-        | Code::PermissionDenied
-        | Code::ResourceExhausted
-        | Code::FailedPrecondition
-        | Code::Aborted
-        | Code::OutOfRange
-        | Code::Unimplemented
-        | Code::Internal
-        | Code::Unavailable
-        | Code::DataLoss
-        | Code::Unauthenticated => CallError::Remote(Box::new(status)),
+    );
+    if is_transport_error && may_be_interrupted {
+        return CallError::Unconfirmed { quorum: true };
     }
+    CallError::Remote(Box::new(status))
 }
 
 /// Converts the error of a forwarded stream. A lost connection becomes `UNAVAILABLE`, on which clients retry.

@@ -14,6 +14,15 @@ use crate::fleet::reports::node_status::reported_set_holder;
 use crate::transport::authenticator::PeerChannel;
 use crate::transport::channels::{Channels, one_line};
 
+/// These codes come from the other agent: the transport never generates them.
+const AGENT_CODES: [Code; 5] = [
+    Code::NotFound,
+    Code::FailedPrecondition,
+    Code::InvalidArgument,
+    Code::Unimplemented,
+    Code::PermissionDenied,
+];
+
 impl FleetHandle {
     /// Runs `local` if this node is the leader. Otherwise `remote` gets a client for the leader and a request with
     /// `message`, once for each attempt.
@@ -74,34 +83,17 @@ impl FleetHandle {
         let result = timeout_at(context.deadline, call)
             .await
             .unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
-        result.map(Response::into_inner).map_err(|status| match status.code() {
-            // These codes come from the other agent: the transport never generates them.
-            Code::NotFound
-            | Code::FailedPrecondition
-            | Code::InvalidArgument
-            | Code::Unimplemented
-            | Code::PermissionDenied => CallError::Remote(Box::new(status)),
-            _ if !context.repeatable
-                && matches!(map_remote_status(status.clone()), CallError::Unconfirmed { .. }) =>
+        result.map(Response::into_inner).map_err(|status| {
+            if AGENT_CODES.contains(&status.code()) {
+                CallError::Remote(Box::new(status))
+            } else if !context.repeatable
+                && matches!(map_remote_status(status.clone()), CallError::Unconfirmed { .. })
             {
                 CallError::Unconfirmed { quorum: true }
+            } else {
+                let reason = one_line(&status);
+                CallError::Unreachable { name: member.name.clone(), address: member.grpc, reason }
             }
-            Code::Ok
-            | Code::Cancelled
-            | Code::Unknown
-            | Code::DeadlineExceeded
-            | Code::AlreadyExists
-            | Code::ResourceExhausted
-            | Code::Aborted
-            | Code::OutOfRange
-            | Code::Internal
-            | Code::Unavailable
-            | Code::DataLoss
-            | Code::Unauthenticated => CallError::Unreachable {
-                name: member.name.clone(),
-                address: member.grpc,
-                reason: one_line(&status),
-            },
         })
     }
 }
