@@ -15,7 +15,6 @@ use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local::node_faults::cannot_take_over_message;
 use crate::fleet::membership::join_tracker::JoinTracker;
-use crate::fleet::membership::removal_detection::query_incarnation;
 use crate::fleet::reports::node_status::successful_responses;
 
 /// An authenticated request to join.
@@ -162,10 +161,7 @@ pub(crate) async fn ensure_not_running(
 }
 
 async fn is_running(fleet: &FleetHandle, member: &Member) -> bool {
-    member.id == fleet.identity.id
-        || query_incarnation(fleet.channels.peer_client(member), member, fleet.timeouts.answer)
-            .await
-            .is_some()
+    member.id == fleet.identity.id || fleet.is_responding(member).await
 }
 
 #[cfg(test)]

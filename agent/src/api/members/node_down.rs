@@ -13,7 +13,6 @@ use super::vote_swap::swap_vote;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::membership::removal_detection::query_incarnation;
 
 /// Time for which the call waits until the last adverts and datagrams of a stopped partner no longer count.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -75,8 +74,7 @@ async fn demote_when_silent(
     partner: &Member,
     call_deadline: Instant,
 ) -> Result<(), String> {
-    let client = fleet.channels.peer_client(partner);
-    if query_incarnation(client, partner, fleet.timeouts.answer).await.is_some() {
+    if fleet.is_responding(partner).await {
         return Err("its agent is running".to_owned());
     }
     let now = Instant::now();

@@ -18,7 +18,6 @@ use crate::controllers::vip_handover::Handover;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::membership::removal_detection::query_incarnation;
 use crate::fleet::reports::fleet_view::all_set_views;
 use crate::fleet::sets::held_sets::sets_without_voter;
 use crate::raft::RaftStatus;
@@ -91,10 +90,7 @@ pub(crate) async fn force_remove_node(
     if let Some(member) = member
         && fleet.raft.status.borrow().voters.len() <= 2
     {
-        if query_incarnation(fleet.channels.peer_client(&member), &member, fleet.timeouts.answer)
-            .await
-            .is_none()
-        {
+        if !fleet.is_responding(&member).await {
             if fleet.raft.force_sole_voter(member.id).await {
                 tracing::warn!(
                     node = member.name,
@@ -117,11 +113,8 @@ pub(crate) async fn force_remove_node(
 /// Removes an unreachable member from the voters if there are only two. Returns whether it was removed.
 pub(crate) async fn exclude_unreachable_voter(fleet: &FleetHandle, member: &Member) -> bool {
     let is_pair = fleet.raft.status.borrow().voters.len() == 2;
-    let excluded = is_pair
-        && query_incarnation(fleet.channels.peer_client(member), member, fleet.timeouts.answer)
-            .await
-            .is_none()
-        && fleet.raft.exclude(member.id).await;
+    let excluded =
+        is_pair && !fleet.is_responding(member).await && fleet.raft.exclude(member.id).await;
     if excluded {
         tracing::warn!(
             node = member.name,

@@ -17,6 +17,7 @@ use lvsmesh_proto::v1;
 use tokio::task::JoinSet;
 
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::membership::removal_detection::query_incarnation;
 use crate::raft::RaftStatus;
 use crate::transport::channels::one_line;
 use crate::transport::peer_error::{PeerError, PeerErrorKind};
@@ -175,6 +176,13 @@ impl FleetHandle {
         responses
             .into_iter()
             .find_map(|(id, response)| response.is_ok_and(|status| status.holding).then_some(id))
+    }
+
+    /// Whether the agent of `member` answers a call.
+    pub(crate) async fn is_responding(&self, member: &Member) -> bool {
+        query_incarnation(self.channels.peer_client(member), member, self.timeouts.answer)
+            .await
+            .is_some()
     }
 
     /// Queries the status of one member.
