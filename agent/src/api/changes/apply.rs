@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lvsmesh_core::change::preview::lost_standby_warnings;
-use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection};
+use lvsmesh_core::command::{Apply, Command, Outcome, Rejection};
 use lvsmesh_core::document::feature_level::{dropped_key, highest_need, needs};
 use lvsmesh_core::document::trials;
 use lvsmesh_core::document::{self, Fault};
@@ -11,7 +11,7 @@ use lvsmesh_core::document::{failover_set_faults, failover_set_warnings};
 use lvsmesh_core::kernel_target::connection_expiry_warnings;
 use lvsmesh_core::kernel_target::implied_sysctls;
 use lvsmesh_core::kernel_target::{lost_persistence_warning, missing_role_warnings};
-use lvsmesh_core::model::{Document, DocumentDelta, Member};
+use lvsmesh_core::model::{Document, Member};
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::{LEVEL, OLDEST};
@@ -294,15 +294,7 @@ async fn propose_document(
     if !is_current {
         return propose(Command::Apply(apply)).await;
     }
-    let amend = Amend {
-        base,
-        amendment: DocumentDelta::between(state.declared_document(), &apply.document),
-        cleared: state.places_cleared_by(&apply.document, &apply.message),
-        drain: removal_drain::requested(&state, request.drain_ms),
-        author: apply.author.clone(),
-        message: apply.message.clone(),
-        unix_ms: apply.unix_ms,
-    };
+    let amend = pending_change::as_delta(&state, &apply, request.drain_ms);
     match propose(Command::Amend(amend)).await {
         // Another change was committed first, and this one is unconditional.
         Err(CallError::Rejected(Rejection::Stale { .. })) if apply.expected_revision.is_none() => {

@@ -3,6 +3,7 @@
 use lvsmesh_core::change::auto_rollback::healthy_services_and_groups;
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection, UnconfirmedChange};
 use lvsmesh_core::model::DocumentDelta;
+use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 
 use super::removal_drain;
@@ -45,28 +46,11 @@ pub(crate) async fn propose_tentative_change(
             let since = since.cloned().collect();
             return Err(Rejection::Stale { expected, actual: base, since }.into());
         }
-        let amend = Amend {
-            base,
-            amendment: DocumentDelta::between(document, &apply.document),
-            cleared: state.places_cleared_by(&apply.document, &apply.message),
-            drain: removal_drain::requested(&state, request.drain_ms),
-            author: apply.author.clone(),
-            message: apply.message.clone(),
-            unix_ms: apply.unix_ms,
-        };
-        let change = UnconfirmedChange {
-            amend,
-            within_ms,
-            healthy_before: healthy_services_and_groups(
-                &state,
-                &changes.observer.verdict_facts(&state),
-            ),
-        };
-        match changes
-            .fleet
-            .propose_idempotent(context, request_id, String::new(), Command::ApplyPending(change))
-            .await
-        {
+        let amend = as_delta(&state, &apply, request.drain_ms);
+        let healthy_before =
+            healthy_services_and_groups(&state, &changes.observer.verdict_facts(&state));
+        let command = Command::ApplyPending(UnconfirmedChange { amend, within_ms, healthy_before });
+        match changes.fleet.propose_idempotent(context, request_id, String::new(), command).await {
             Err(CallError::Rejected(Rejection::Stale { .. }))
                 if apply.expected_revision.is_none() && attempt < MAX_ATTEMPTS =>
             {
@@ -74,5 +58,18 @@ pub(crate) async fn propose_tentative_change(
             }
             outcome => return outcome,
         }
+    }
+}
+
+/// Converts a change to a delta against the document of `state`.
+pub(super) fn as_delta(state: &State, apply: &Apply, drain_ms: Option<u64>) -> Amend {
+    Amend {
+        base: state.revision(),
+        amendment: DocumentDelta::between(state.declared_document(), &apply.document),
+        cleared: state.places_cleared_by(&apply.document, &apply.message),
+        drain: removal_drain::requested(state, drain_ms),
+        author: apply.author.clone(),
+        message: apply.message.clone(),
+        unix_ms: apply.unix_ms,
     }
 }

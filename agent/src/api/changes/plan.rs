@@ -9,10 +9,10 @@ use lvsmesh_core::change::outdated_file::undone_changes;
 use lvsmesh_core::change::preview::{
     Findings, Impact, NeededDetails, ProjectedState, tried_client_effects,
 };
-use lvsmesh_core::command::{Amend, Apply, Command};
+use lvsmesh_core::command::{Apply, Command};
 use lvsmesh_core::document::feature_level::highest_need;
 use lvsmesh_core::fleet::adaptive_quorum::weakened_policy;
-use lvsmesh_core::model::{Document, DocumentDelta, Member};
+use lvsmesh_core::model::{Document, Member};
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::convert::encode_entry;
@@ -24,6 +24,7 @@ use tonic::Status;
 
 use super::apply::{document_warnings, preview_apply, validate_change};
 use super::live_directors::live_directors;
+use super::pending_change::as_delta;
 use super::simulate::simulate_on_live_fleet;
 use super::try_change::{self, Attempt};
 use super::{document_jobs, dry_run, preview_details};
@@ -245,10 +246,9 @@ impl Change<'_> {
         reports: &NodeResponses,
     ) -> Result<(v1::PlanResponse, Option<Command>), CallError> {
         let Self { state, document, expected_revision, drain_ms, context, try_with } = self;
-        let author = context.author.as_str();
+
         let revision = state.revision();
-        let amendment = DocumentDelta::between(state.declared_document(), &document);
-        let cleared = state.places_cleared_by(&document, "");
+
         let draining = super::removal_drain::predict(state, &document, drain_ms).await?;
         let input_len = document_jobs::change_len(state, &document);
         let needed = |state: &State, document: &Document| {
@@ -269,10 +269,11 @@ impl Change<'_> {
         let apply = Apply {
             document,
             expected_revision,
-            author: author.to_owned(),
+            author: context.author.clone(),
             message: String::new(),
             unix_ms: 0,
         };
+        let command = Command::Amend(as_delta(state, &apply, drain_ms));
         let preview = preview_apply(state, apply).await?;
         let mut response = v1::PlanResponse {
             revision,
@@ -290,16 +291,7 @@ impl Change<'_> {
         if response.unchanged {
             return Ok((response, None));
         }
-        let amend = Amend {
-            base: revision,
-            amendment,
-            cleared,
-            drain: super::removal_drain::requested(state, drain_ms),
-            author: author.to_owned(),
-            message: String::new(),
-            unix_ms: 0,
-        };
-        let command = Command::Amend(amend);
+
         let mut directors = live_directors(state, &voters, reports);
         preview_details::collect(fleet, state, &needed, &mut directors).await;
         let project = {
