@@ -133,7 +133,8 @@ impl Api {
             )
         };
         let health =
-            HealthServer::new(HealthService::new(fleet.clone(), watch_limit, shutdown.clone()));
+            HealthService { fleet: fleet.clone(), watch_limit, shutdown: shutdown.clone() };
+        let health = HealthServer::new(health);
         let (reflection_v1, reflection_v1alpha) = (
             server::reflection::v1_service(shutdown)?,
             server::reflection::v1alpha_service(shutdown)?,

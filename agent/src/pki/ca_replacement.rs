@@ -1,7 +1,5 @@
 //! The leader's side of CA rotation: creates the new CA and collects each member's progress.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use lvsmesh_core::command::Command;
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::Member;
@@ -9,6 +7,7 @@ use lvsmesh_core::model::NodeId;
 use lvsmesh_core::pki::ca_rotation::{Authority, NodeProgress, RotationStep};
 use lvsmesh_core::pki::ca_rotation::{Next, RotationBlocker};
 use lvsmesh_core::state::State;
+use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::internal::status::RotationPhase;
 use lvsmesh_proto::v1;
 
@@ -57,9 +56,8 @@ pub(crate) async fn begin(pki: &Pki, author: String) -> Result<Authority, CallEr
         .map_err(|error| internal_error("create a CA", &error))?;
     let next = issuer.public();
     keys.add_issuer(issuer).map_err(|error| internal_error("store the CA key", &error))?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-    let step = RotationStep::Begin { current, next: next.clone(), author, unix_ms };
+
+    let step = RotationStep::Begin { current, next: next.clone(), author, unix_ms: unix_ms() };
     pki.fleet.leader.propose(Command::Authority(step)).await?;
     Ok(next)
 }

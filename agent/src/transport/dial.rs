@@ -58,23 +58,14 @@ impl Connector {
     /// `credentials` is `None`.
     #[must_use]
     pub fn new(credentials: Option<Credentials>) -> Self {
-        Self {
-            client_auth: credentials.map_or(ClientAuth::Nothing, ClientAuth::Certificate),
-            uses_join_timeout: false,
-            authenticator: None,
-            routes: None,
-        }
+        let client_auth = credentials.map_or(ClientAuth::Nothing, ClientAuth::Certificate);
+        Self { client_auth, ..Self::default() }
     }
 
     /// Creates a connector without a client certificate. See [`crate::pki::anonymous_client`] for `config`.
     #[must_use]
-    pub const fn anonymous(config: Arc<ClientConfig>) -> Self {
-        Self {
-            client_auth: ClientAuth::Anonymous(config),
-            uses_join_timeout: false,
-            authenticator: None,
-            routes: None,
-        }
+    pub fn anonymous(config: Arc<ClientConfig>) -> Self {
+        Self { client_auth: ClientAuth::Anonymous(config), ..Self::default() }
     }
 
     /// Makes the channels wait up to [`JOIN_TIMEOUT`] for a busy agent.

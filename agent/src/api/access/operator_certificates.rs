@@ -67,14 +67,8 @@ pub(crate) async fn create_operator_certificate(
     let message = request.into_inner();
     let certificate_request = CertificateRequest::parse(&message)?;
     let on_leader = || async {
-        issue_operator_certificate(
-            &pki.fleet,
-            &*pki.issuer(keys).await?,
-            None,
-            &certificate_request,
-            &context,
-        )
-        .await
+        let issuer = pki.issuer(keys).await?;
+        issue_operator_certificate(&pki.fleet, &issuer, None, &certificate_request, &context).await
     };
     pki.fleet
         .call_leader(&context, &message, on_leader, async |mut leader, request| {

@@ -173,17 +173,11 @@ fn parse_token_template(message: &v1::CreateTokenRequest) -> Result<Token, CallE
     }
     let from = match message.from.as_str() {
         "" => None,
-        text => match parse_network(text) {
-            Some(network) => Some(network),
-            None => {
-                return invalid(
-                    "from",
-                    format!(
-                        "invalid network `{text}`: expected CIDR notation, such as 192.0.2.0/24"
-                    ),
-                );
-            }
-        },
+        text => Some(parse_network(text).ok_or_else(|| {
+            let reason =
+                format!("invalid network `{text}`: expected CIDR notation, such as 192.0.2.0/24");
+            CallError::Field { field: "from", reason }
+        })?),
     };
     Ok(Token {
         id: String::new(),

@@ -95,10 +95,7 @@ pub(crate) async fn preview_command(
     if observed.table.is_none() && plans.iter().any(|plan| !plan.table.is_empty()) {
         withheld.push(chain(&ipvs_missing()));
     }
-    let counters = match read_connection_counters(&observed).await {
-        Ok(counters) => counters,
-        Err(error) => return Err(kernel_error(error)),
-    };
+    let counters = read_connection_counters(&observed).await.map_err(kernel_error)?;
 
     let operation = |op: &Op| v1::PlannedOperation {
         what: op.action.to_string(),

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use lvsmesh_core::command::{Candidate, Command, Enrol, Rejection};
 use lvsmesh_core::document::sync_loop;
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::{Document, NodeId, Role};
 use lvsmesh_core::pki::join_tokens::{Bearer, TokenRefusal};
+use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::internal::v1::{
     self as wire, EnrolRequest, EnrolResponse, EntrustRequest, EntrustResponse, NodeCertificates,
     RenewRequest, RenewResponse,
@@ -103,8 +104,7 @@ async fn admit_on_leader(
     let request = parse_signing_request(&message.request)?;
     // Sign once as a test, so that a name that is invalid in a certificate fails before the token is consumed.
     sign_node_certificate(pki, &issuer, &request, &candidate.name, None)?;
-    let unix_ms =
-        saturating_millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    let unix_ms = unix_ms();
     let (name, from) = (&candidate.name, message.from.parse().ok());
     // The log checks this again. Checking here keeps an unusable token from causing a warning about a duplicate name.
     token
@@ -192,10 +192,6 @@ fn sign_node_certificate(
         .map_err(|error| CallError::Internal { doing: "sign", reason: chain(&error) })?;
     let authority = issuer.trust_bundle(pki.fleet.applied_state().authorities());
     Ok(NodeCertificates { certificate, authority })
-}
-
-fn saturating_millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Issues a new certificate for the key that the fleet has on record for a member.

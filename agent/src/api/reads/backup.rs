@@ -1,9 +1,10 @@
 //! `lvsctl snapshot save`: streams the state in the backup format.
 
 use std::pin::Pin;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use futures_util::{Stream, StreamExt as _, stream};
+use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::backup;
 use lvsmesh_proto::internal::v1::SnapshotHeader;
 use lvsmesh_proto::v1::{SaveSnapshotRequest, SaveSnapshotResponse};
@@ -55,16 +56,13 @@ pub(crate) async fn stream_snapshot(
 fn encode_snapshot_file(fleet: &FleetHandle, stale: bool) -> Vec<u8> {
     let state = fleet.raft.state.borrow().state.clone();
     let status = fleet.raft.status.borrow().clone();
-    let ids = |ids: &std::collections::BTreeSet<_>| {
-        ids.iter().map(|id: &lvsmesh_core::model::NodeId| id.0).collect()
-    };
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+
     let header = SnapshotHeader {
         epoch: fleet.identity.epoch,
         term: status.term,
-        voters: ids(&status.voters),
-        learners: ids(&status.learners),
-        taken_unix_ms: u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX),
+        voters: status.voters.iter().map(|id| id.0).collect(),
+        learners: status.learners.iter().map(|id| id.0).collect(),
+        taken_unix_ms: unix_ms(),
         taken_by: fleet.identity.name.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         stale,

@@ -126,7 +126,7 @@ implement_service!(
             let (response, stale) = read_desired_state::read_from_leader_or_local(
                 &self.handles.fleet,
                 CallContext::for_idempotent_call(&request),
-                request.get_ref(),
+                &message,
                 |state| Ok(events::list_events(&self.handles.fleet, state, message)),
                 async |mut leader, request| leader.list_events(request).await,
             )

@@ -28,19 +28,9 @@ const CONTROL_SERVICE_NAME: &str = <ControlServer<ControlService> as NamedServic
 
 #[derive(Clone, Debug)]
 pub(crate) struct HealthService {
-    fleet: FleetHandle,
-    watch_limit: WatchLimit,
-    shutdown: CancellationToken,
-}
-
-impl HealthService {
-    pub(crate) fn new(
-        fleet: FleetHandle,
-        watch_limit: WatchLimit,
-        shutdown: CancellationToken,
-    ) -> Self {
-        Self { fleet, watch_limit, shutdown }
-    }
+    pub(crate) fleet: FleetHandle,
+    pub(crate) watch_limit: WatchLimit,
+    pub(crate) shutdown: CancellationToken,
 }
 
 /// Whether the named gRPC service is serving, or `None` if it is unknown.

@@ -305,11 +305,8 @@ implement_service!(
             request: Request<wire::ConsentRequest>,
         ) -> Result<wire::ConsentResponse, CallError> {
             check_sender(&request, request.get_ref().id)?;
-            Ok(sole_voter_consent::handle_consent_request(
-                &self.handles.fleet,
-                request.into_inner(),
-            )
-            .await)
+            let fleet = &self.handles.fleet;
+            Ok(sole_voter_consent::handle_consent_request(fleet, request.into_inner()).await)
         }
 
         async fn report_revert(

@@ -3,7 +3,7 @@
 //! *In*: a stream of complete real server lists, sent to any agent. *Out*: the pool's resulting status on the leader.
 //! The lists are processed like those of a file source.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::pin::Pin;
 
 use futures_util::{Stream, StreamExt as _};
@@ -11,7 +11,7 @@ use lvsmesh_core::command::SourceStatus;
 use lvsmesh_core::model::{Discovery, PoolSource, RealServer};
 use lvsmesh_proto::internal::status::SyncState;
 use lvsmesh_proto::v1::{FoundServer, SyncPoolRequest, SyncPoolResponse};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
@@ -19,8 +19,8 @@ use crate::discovery::push_queue::PushClient;
 use crate::discovery::push_queue::PushQueues;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::{CallContext, map_stream_status};
+use crate::fleet::changes::leader_task::wait_for_leadership_loss;
 use crate::fleet::handle::FleetHandle;
-use crate::raft::RaftStatus;
 
 pub(crate) type ResponseStream =
     Pin<Box<dyn Stream<Item = Result<SyncPoolResponse, Status>> + Send>>;
@@ -126,11 +126,6 @@ async fn serve_stream(
     }
 }
 
-/// Returns when this node is no longer the leader, or Raft has stopped.
-async fn wait_for_leadership_loss(status: &mut watch::Receiver<RaftStatus>) {
-    let _seen_or_ended = status.wait_for(|status| !status.settled).await.is_ok();
-}
-
 /// Returns the pool's name if the pool exists and uses `push` discovery.
 fn require_push_pool(fleet: &FleetHandle, name: &str) -> Result<String, CallError> {
     let state = fleet.applied_state();
@@ -162,8 +157,7 @@ fn parse_real_servers(pool: &str, message: &SyncPoolRequest) -> Result<Vec<RealS
         let weight = weight.unwrap_or(1);
         match address.parse::<IpAddr>().ok().zip(port) {
             Some((address, port)) if weight <= u32::from(u16::MAX) => {
-                let socket_addr = SocketAddr::new(address, port);
-                Ok(RealServer::new(socket_addr.ip(), socket_addr.port(), weight))
+                Ok(RealServer::new(address, port, weight))
             }
             Some(_) => Err(CallError::invalid_field(
                 "real_servers",

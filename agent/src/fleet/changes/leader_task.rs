@@ -92,7 +92,7 @@ pub(crate) async fn run_while_leader<F: Future<Output = ()>>(
 
 /// Waits until this node is no longer the leader, or Raft has stopped. Releases the borrow of the status before
 /// returning, because the borrow blocks the Raft thread's next update and dropping the controller may take a moment.
-async fn wait_for_leadership_loss(status: &mut watch::Receiver<RaftStatus>) {
+pub(crate) async fn wait_for_leadership_loss(status: &mut watch::Receiver<RaftStatus>) {
     let _seen_or_ended = status.wait_for(|status| !status.settled).await.is_ok();
 }
 
