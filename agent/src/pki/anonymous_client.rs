@@ -13,8 +13,7 @@ use rustls::{
 };
 
 use crate::tls::credentials::ALPN;
-use crate::tls::fingerprint::Pin;
-use crate::tls::fingerprint::key_of;
+use crate::tls::fingerprint::{Pin, key_of};
 
 /// Returns a configuration for joining with a token. It trusts only the CA that matches `pin`.
 ///

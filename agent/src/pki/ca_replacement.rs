@@ -2,10 +2,10 @@
 
 use lvsmesh_core::command::Command;
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::model::Member;
-use lvsmesh_core::model::NodeId;
-use lvsmesh_core::pki::ca_rotation::{Authority, NodeProgress, RotationStep};
-use lvsmesh_core::pki::ca_rotation::{Next, RotationBlocker};
+use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::pki::ca_rotation::{
+    Authority, Next, NodeProgress, RotationBlocker, RotationStep,
+};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::internal::status::RotationPhase;

@@ -18,8 +18,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 use sha2::{Digest as _, Sha256};
 
-use crate::tls::fingerprint::Pin;
-use crate::tls::fingerprint::{Fingerprint, key_of};
+use crate::tls::fingerprint::{Fingerprint, Pin, key_of};
 use crate::tls::peer_identity::{NODE_ID_URI_PREFIX, SERVER_NAME, role_uri};
 
 /// Validity of the CA certificate.

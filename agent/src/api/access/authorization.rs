@@ -3,7 +3,6 @@
 //! *In*: the request path and the client certificate. *Out*: a [`Caller`] in the request's extensions and a span around
 //! the handler, or an error response.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -12,8 +12,7 @@ use tonic::Request;
 
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
-use crate::pki::ca_replacement::begin;
-use crate::pki::ca_replacement::rotation_status;
+use crate::pki::ca_replacement::{begin, rotation_status};
 use crate::pki::handle::Pki;
 use crate::tls::fingerprint::Pin;
 

@@ -19,8 +19,7 @@ use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
 use crate::pki::handle::Pki;
-use crate::pki::issuer::Issuer;
-use crate::pki::issuer::{self, Subject};
+use crate::pki::issuer::{self, Issuer, Subject};
 use crate::pki::key_store::KeyStore;
 use crate::tls::peer_identity::{Caller, PeerKind};
 

@@ -10,8 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::telemetry::trace_buffer::TraceBuffer;
-use crate::telemetry::trace_buffer::now_us;
+use crate::telemetry::trace_buffer::{TraceBuffer, now_us};
 use crate::transport::channels::one_line;
 
 /// Collects the traces of changes from all nodes.

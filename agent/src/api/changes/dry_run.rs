@@ -7,8 +7,7 @@ use std::time::Duration;
 use lvsmesh_core::change::preview::{ProjectedState, dropped_connections, preview_ops};
 use lvsmesh_core::command::Command;
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::kernel_diff::NodePlan;
-use lvsmesh_core::kernel_diff::{Counters, Observed, Op, ServiceKey};
+use lvsmesh_core::kernel_diff::{Counters, NodePlan, Observed, Op, ServiceKey};
 use lvsmesh_core::kernel_target::{Holdings, plan_node_holding};
 use lvsmesh_core::model::{Member, SetName};
 use lvsmesh_core::state::State;
@@ -22,8 +21,7 @@ use super::document_jobs;
 use crate::blocking::queue;
 use crate::fleet::calls::call_error::CallError;
 use crate::reconcile::tenures::Tenures;
-use crate::status::ipvs_table::KernelReader;
-use crate::status::ipvs_table::map_kernel_error;
+use crate::status::ipvs_table::{KernelReader, map_kernel_error};
 
 /// Maximum number of kernel operations that a dry run lists per node. Programming an empty kernel can take more.
 const MAX_LISTED_OPERATIONS: usize = 1000;

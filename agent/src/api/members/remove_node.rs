@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Outcome};
-use lvsmesh_core::failover::SetOutage;
-use lvsmesh_core::failover::{FleetView, Hold, Loss, Outage};
+use lvsmesh_core::failover::{FleetView, Hold, Loss, Outage, SetOutage};
 use lvsmesh_core::model::{Member, NoQuorum, NodeId, Pool};
 use lvsmesh_core::routed_vips::is_last;
 use lvsmesh_core::state::State;

@@ -24,8 +24,7 @@ use crate::fleet::reports::fleet_service_health::verdict_facts;
 use crate::fleet::reports::node_status::{format_service_key, holds_set};
 use crate::status::ipvs_table;
 use crate::status::ipvs_table::KernelReader;
-use crate::status::quorum_leader;
-use crate::status::routed_vips;
+use crate::status::{quorum_leader, routed_vips};
 
 /// Maximum number of names listed in a hint when none is similar to the requested one.
 const MAX_HINT_NAMES: usize = 10;

@@ -18,8 +18,7 @@ use lvsmesh_proto::v1;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
-use crate::status::ipvs_table::KernelReader;
-use crate::status::ipvs_table::map_kernel_error;
+use crate::status::ipvs_table::{KernelReader, map_kernel_error};
 
 /// Reads this node's IPVS timeouts and sync daemons.
 pub(crate) async fn read_ipvs_config(

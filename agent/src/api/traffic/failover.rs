@@ -7,8 +7,7 @@ use tokio::time::timeout;
 use tonic::Request;
 
 use super::set_failover;
-use crate::controllers::vip_handover::Handover;
-use crate::controllers::vip_handover::{self, Trigger};
+use crate::controllers::vip_handover::{self, Handover, Trigger};
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 

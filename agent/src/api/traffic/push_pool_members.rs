@@ -15,8 +15,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
-use crate::discovery::push_queue::PushClient;
-use crate::discovery::push_queue::PushQueues;
+use crate::discovery::push_queue::{PushClient, PushQueues};
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::{CallContext, map_stream_status};
 use crate::fleet::changes::leader_task::wait_for_leadership_loss;

@@ -3,7 +3,6 @@
 //! The caller supplies a local and a remote implementation of the call. The errors distinguish a call that certainly
 //! had no effect from one whose outcome is unknown.
 
-use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! Helpers for controllers that run only while this node is the leader or holder, and propose their observations.
 
 use std::collections::BTreeSet;
-use std::future::Future;
 
 use lvsmesh_core::command::Command;
 use lvsmesh_core::state::State;

@@ -2,8 +2,7 @@
 
 use std::net::IpAddr;
 
-use lvsmesh_core::doctor::OwnInterface;
-use lvsmesh_core::doctor::{Finding, Severity};
+use lvsmesh_core::doctor::{Finding, OwnInterface, Severity};
 use lvsmesh_core::fleet::peer_paths::Offer;
 use lvsmesh_proto::internal::v1::Links;
 

@@ -4,12 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::command::Announcement;
-use lvsmesh_core::failover::SetOutage;
-use lvsmesh_core::failover::{FleetView, Loss};
-use lvsmesh_core::kernel_target::ServiceView;
-use lvsmesh_core::kernel_target::set_directors;
-use lvsmesh_core::model::PoolIndex;
-use lvsmesh_core::model::{Member, NoQuorum, NodeId};
+use lvsmesh_core::failover::{FleetView, Loss, SetOutage};
+use lvsmesh_core::kernel_target::{ServiceView, set_directors};
+use lvsmesh_core::model::{Member, NoQuorum, NodeId, PoolIndex};
 use lvsmesh_core::routed_vips::{Director, route_without};
 use lvsmesh_core::state::State;
 

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lvsmesh_core::doctor::Finding;
-use lvsmesh_core::doctor::{MisplacedVip, OwnInterface, UnmanagedServers, interface_of};
+use lvsmesh_core::doctor::{Finding, MisplacedVip, OwnInterface, UnmanagedServers, interface_of};
 use lvsmesh_core::model::{AllowedDirectors, Member, Vip};
 use lvsmesh_core::state::State;
 
