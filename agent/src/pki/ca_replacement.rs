@@ -56,7 +56,6 @@ pub(crate) async fn begin(pki: &Pki, author: String) -> Result<Authority, CallEr
         .map_err(|error| internal_error("create a CA", &error))?;
     let next = issuer.public();
     keys.add_issuer(issuer).map_err(|error| internal_error("store the CA key", &error))?;
-
     let step = RotationStep::Begin { current, next: next.clone(), author, unix_ms: unix_ms() };
     pki.fleet.leader.propose(Command::Authority(step)).await?;
     Ok(next)

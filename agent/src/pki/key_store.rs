@@ -3,10 +3,11 @@
 //! `tls/` holds the node's key, its certificate and the trusted CA certificates. On a director, `authority/` holds the
 //! CA key, and during a rotation also the new CA's key.
 
+use std::fs;
+use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fs, io};
 
 use rcgen::KeyPair;
 use tokio::sync::watch;

@@ -280,9 +280,10 @@ impl Authorization {
 fn authorize_local(rpc: Rpc, id: NodeId, name: &str, state: &State) -> Result<Grant, CallError> {
     let member = state.member(id);
     let role = if member.is_some_and(model::Member::is_director) { Admin } else { Viewer };
-    let grant = match rpc.grant_for_role(role, member.map(|_| name)) {
+    match rpc.grant_for_role(role, member.map(|_| name)) {
+        Ok(grant) => grant.ok_or_else(|| CallError::NoSuchCall { path: rpc.path.to_owned() }),
         Err(_) if member.is_none() => {
-            return Err(CallError::NoMember(NonMember::removed(id, state.fleet())));
+            Err(CallError::NoMember(NonMember::removed(id, state.fleet())))
         }
         Err(needed) => Err(CallError::Role {
             who: format!("root on real server {name}"),
@@ -290,9 +291,7 @@ fn authorize_local(rpc: Rpc, id: NodeId, name: &str, state: &State) -> Result<Gr
             needed,
             hint: "run it as root on a director, or with an operator's certificate".to_owned(),
         }),
-        Ok(grant) => Ok(grant),
-    };
-    grant?.ok_or_else(|| CallError::NoSuchCall { path: rpc.path.to_owned() })
+    }
 }
 
 /// Authorizes a caller with an operator certificate.

@@ -128,10 +128,8 @@ async fn plan_locally(
     } = request;
     if let Some(failures) = simulate {
         if document.is_some() || expected_revision.is_some() || !node.is_empty() || clients_only {
-            return Err(CallError::invalid_field(
-                "simulate",
-                "cannot be combined with other fields",
-            ));
+            let reason = "cannot be combined with other fields".to_owned();
+            return Err(CallError::Field { field: "simulate", reason });
         }
         return simulate_on_live_fleet(&kernel.fleet, failures).await;
     }
@@ -246,9 +244,7 @@ impl Change<'_> {
         reports: &NodeResponses,
     ) -> Result<(v1::PlanResponse, Option<Command>), CallError> {
         let Self { state, document, expected_revision, drain_ms, context, try_with } = self;
-
         let revision = state.revision();
-
         let draining = super::removal_drain::predict(state, &document, drain_ms).await?;
         let input_len = document_jobs::change_len(state, &document);
         let needed = |state: &State, document: &Document| {

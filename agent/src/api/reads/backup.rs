@@ -56,7 +56,6 @@ pub(crate) async fn stream_snapshot(
 fn encode_snapshot_file(fleet: &FleetHandle, stale: bool) -> Vec<u8> {
     let state = fleet.raft.state.borrow().state.clone();
     let status = fleet.raft.status.borrow().clone();
-
     let header = SnapshotHeader {
         epoch: fleet.identity.epoch,
         term: status.term,

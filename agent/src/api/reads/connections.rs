@@ -122,11 +122,9 @@ impl Filter {
         let v1::ConnectionFilter { client, real_server, service } = wire;
         let mut filter = Self::default();
         if !client.is_empty() {
-            filter.client = Some(parse_client(client).ok_or_else(|| {
-                CallError::invalid_field(
-                    "client",
-                    "expected ADDRESS, ADDRESS:PORT, or a network such as 192.0.2.0/24",
-                )
+            filter.client = Some(parse_client(client).ok_or_else(|| CallError::Field {
+                field: "client",
+                reason: "expected ADDRESS, ADDRESS:PORT, or a network such as 192.0.2.0/24".into(),
             })?);
         }
         if !real_server.is_empty() {

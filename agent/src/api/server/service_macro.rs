@@ -8,8 +8,8 @@ pub(crate) type ResponseFuture<'a, T> =
 
 /// Takes the place of `#[tonic::async_trait]` on the `impl` of a service. Associated types come first, and the
 /// methods cannot name them through `Self`. The `impl` needs a doc comment, because rustfmt skips it otherwise.
-/// A method returns the response's message, or an error that converts to a `Status`.
-/// [`ResponseFuture`] must be in scope.
+/// A method returns the response's message, or an error that converts to a `Status`. The caller imports
+/// [`ResponseFuture`].
 ///
 /// That attribute gives each method its own lifetime bounds, under which rustc proves again that everything in the
 /// method's future is `Send`. Here the future is boxed in a function without bounds, so that the proofs are shared.

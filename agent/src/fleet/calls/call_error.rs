@@ -114,7 +114,6 @@ pub enum CallError {
     /// No member has this node ID and the caller's TLS key.
     #[error("node {id} is not a fleet member, or its TLS key is not the one registered for it")]
     UnknownKey { id: u64 },
-
     /// The source address is rate-limited after too many invalid tokens.
     #[error("too many invalid tokens from {source_address}")]
     TooManyTries {
@@ -389,9 +388,7 @@ impl CallError {
         match self {
             Self::NoCertificate => Some("use a client certificate signed by the fleet's CA".to_owned()),
             Self::Nobody(_) => Some("issue the client certificate with the URI spiffe://FLEET/operator/NAME; for more than reading, add a role URI such as lvsmesh:role/admin".to_owned()),
-            Self::Document { .. } => {
-                Some("fix the document; nothing was changed".to_owned())
-            }
+            Self::Document { .. } => Some("fix the document; nothing was changed".to_owned()),
             Self::TooManyWatches { .. } => Some("close unused watches, or connect to another agent".to_owned()),
             Self::Rejected(Rejection::Stale { .. }) => Some(
                 "run `lvsctl get` and redo the edit on the current revision; `lvsctl history` shows who changed what".to_owned(),

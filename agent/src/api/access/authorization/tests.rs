@@ -278,12 +278,11 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
         let is_open_to_anybody = ["Enrol", "Renew"].iter().any(|call| rpc.path.ends_with(call));
         assert_eq!(is_allowed, is_open_to_anybody, "{} without a certificate", rpc.path);
     }
-    let (caller, ..) = Listener {
+    let insecure = Listener {
         authorization: Authorization::Anybody,
         state: watch::channel(Applied::default()).1,
-    }
-    .authorize_without_identity_headers(peer, None, None)
-    .unwrap();
+    };
+    let (caller, ..) = insecure.authorize_without_identity_headers(peer, None, None).unwrap();
     assert_eq!(caller, Caller::Unverified);
 }
 
