@@ -39,6 +39,7 @@ use tokio_util::sync::CancellationToken;
 pub use auto_join::join_if_configured;
 pub use error::AppError;
 use error::system_error;
+use optional_listener::OptionalListener;
 use preflight::{create_run_dir, warn_without_ipvs};
 use reload::Reloader;
 use systemd::{Signals, feed_watchdog, notify_systemd};
@@ -68,7 +69,6 @@ use crate::fleet::sets::set_handovers::SetHandovers;
 use crate::health::AllowedPrograms;
 use crate::health::track::results::TrackedResults;
 use crate::lease::{self, Demotion, LeaseCommand, LeaseThreadConfig};
-use crate::metrics::endpoint::Endpoint;
 use crate::node::identity::Identity;
 use crate::node::listening_sockets::Listeners;
 use crate::pki::key_store::KeyStore;
@@ -171,9 +171,9 @@ impl Agent {
     ) -> Result<Self, AppError> {
         // Bind the ports first, so that nothing has to be undone if another program uses them.
         let api = Api::bind(config.listen.grpc).await?;
-        let metrics_endpoint = Endpoint::bind(config.listen.metrics).await;
+        let metrics_listener = OptionalListener::bind("metrics", config.listen.metrics).await;
         let ui_listener = match config.listen.page {
-            Some(address) => Some(crate::ui::UiListener::bind(address).await),
+            Some(address) => Some(OptionalListener::bind("page", address).await),
             None => None,
         };
         let sessions = web_ui::open_sessions(config, &identity.fleet, credentials.is_some())?;
@@ -345,7 +345,7 @@ impl Agent {
         wiring.spawn_integrations(spawn, &agent.stopping.subscribe());
         wiring.spawn_pki_tasks(spawn);
         wiring.spawn_controllers(spawn, telemetry);
-        wiring.spawn_servers(spawn, api, metrics_endpoint, ui_listener, telemetry);
+        wiring.spawn_servers(spawn, api, metrics_listener, ui_listener, telemetry);
         Ok(agent)
     }
 

@@ -40,7 +40,7 @@ use serde::Deserialize;
 
 pub(crate) use access_control::WebUi;
 use access_control::{SESSION_COOKIE, UiState};
-pub(crate) use listener::{ListenError, UiListener};
+pub(crate) use listener::serve;
 
 use super::status::watch_limit::WatchLimit;
 use super::status::{traffic, watch};

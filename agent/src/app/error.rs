@@ -9,7 +9,6 @@ use lvsmesh_kernel::KernelError;
 
 use crate::api::ServerError;
 use crate::lease::LeaseStartError;
-use crate::metrics::endpoint::EndpointError;
 use crate::node::identity::IdentityError;
 use crate::node::owned_kernel_objects::OwnedError;
 use crate::raft::RaftError;
@@ -29,12 +28,6 @@ pub enum AppError {
     Lease(#[from] LeaseStartError),
     #[error(transparent)]
     Server(#[from] ServerError),
-    /// The metrics endpoint cannot be started.
-    #[error(transparent)]
-    Page(#[from] EndpointError),
-    /// The web UI cannot listen on its address.
-    #[error(transparent)]
-    Front(#[from] crate::ui::ListenError),
     /// The web UI's certificate is unusable.
     #[error(transparent)]
     Browsers(#[from] CertificateError),
@@ -68,14 +61,10 @@ impl AppError {
             Self::Raft(error) => error.hint(),
             Self::Kernel(error) => error.hint(),
             Self::Owned(error) => Some(error.hint()),
-            Self::Server(_) | Self::Page(_) | Self::Front(_) | Self::Lease(_)
-                if self.is_address_unavailable() =>
-            {
+            Self::Server(_) | Self::Lease(_) if self.is_address_unavailable() => {
                 Some(NO_ADDRESS.to_owned())
             }
-            Self::Server(_) | Self::Page(_) | Self::Front(_) | Self::Lease(_) => {
-                Some(TAKEN.to_owned())
-            }
+            Self::Server(_) | Self::Lease(_) => Some(TAKEN.to_owned()),
             Self::OlderVoter { .. } => Some(format!(
                 "upgrade every node to {OLDEST_RELEASE} first, starting with this one; or stop all agents, and then \
                  install this version on all of them"

@@ -8,7 +8,7 @@ use lvsmesh_kernel::Linux;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::optional_listener::bind_with_retry;
+use super::optional_listener::OptionalListener;
 use super::preflight::raise_open_file_limit;
 use super::tasks::Spawner;
 use crate::api::Api;
@@ -36,7 +36,6 @@ use crate::health::last_checks::LastChecks;
 use crate::health::on_demand::OnDemandChecks;
 use crate::health::{self, slow_start};
 use crate::lease::LeaseCommand;
-use crate::metrics::endpoint::{Endpoint, EndpointError};
 use crate::metrics::{self, Sources, Traffic};
 use crate::node::owned_kernel_objects::OwnerRecord;
 use crate::notify::{delivery, hooks};
@@ -50,7 +49,7 @@ use crate::status::local_node::LocalNode;
 use crate::telemetry::Telemetry;
 use crate::transport::rate_limit::RateLimiter;
 use crate::ui::sessions::Sessions;
-use crate::ui::{ListenError, UiListener, WebUi};
+use crate::ui::{self, WebUi};
 use crate::{discovery, routed_vips, service_registration};
 
 pub(super) struct Wiring<'a> {
@@ -646,8 +645,8 @@ impl<'a> Wiring<'a> {
         &self,
         spawn: &mut Spawner<'_>,
         api: Api,
-        endpoint: Result<Endpoint, EndpointError>,
-        ui: Option<Result<UiListener, ListenError>>,
+        metrics_listener: OptionalListener,
+        ui_listener: Option<OptionalListener>,
         telemetry: &Telemetry,
     ) {
         let sources = || self.metric_sources.clone();
@@ -659,24 +658,21 @@ impl<'a> Wiring<'a> {
             metrics::export(&meter, &self.metric_sources);
             spawn.spawn_task("IPVS counters", sources().run_traffic_refresh(self.shutdown_token()));
         }
-        let (listen, errors) =
-            (&self.local_node.startup_config.listen, &self.observer_senders.faults.listener_errors);
-        if let Some((first, address)) = ui.zip(listen.page) {
-            let listener =
-                bind_with_retry("page", first, move || UiListener::bind(address), errors.clone());
-            let (ui, stop) = (self.handles.ui.clone(), self.shutdown_token());
+        let errors = &self.observer_senders.faults.listener_errors;
+        if let Some(ui_listener) = ui_listener {
+            let listener = ui_listener.bound(errors.clone());
+            let (web_ui, stop) = (self.handles.ui.clone(), self.shutdown_token());
             spawn.spawn_task("web UI", async move {
                 if let Some(listener) = stop.run_until_cancelled(listener).await {
-                    listener.serve(ui).await;
+                    ui::serve(listener, web_ui).await;
                 }
             });
         }
-        let (address, metrics, stop) = (listen.metrics, sources(), self.shutdown_token());
-        let endpoint =
-            bind_with_retry("metrics", endpoint, move || Endpoint::bind(address), errors.clone());
+        let listener = metrics_listener.bound(errors.clone());
+        let (metric_sources, stop) = (sources(), self.shutdown_token());
         spawn.spawn_task("metrics endpoint", async move {
-            if let Some(endpoint) = stop.run_until_cancelled(endpoint).await {
-                endpoint.serve(metrics, stop).await;
+            if let Some(listener) = stop.run_until_cancelled(listener).await {
+                metrics::endpoint::serve(listener, metric_sources, stop).await;
             }
         });
         let targets = metrics::scrape_targets::router(self.handles.fleet.raft.clone());

@@ -1,7 +1,6 @@
 //! The Prometheus endpoint, `/metrics` on `listen.metrics`. Serves the OpenMetrics text format, or the older Prometheus
 //! text format if the client prefers it.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -36,41 +35,13 @@ const MAX_UNSENT_SCRAPES: usize = 4;
 /// Up to this size, a response does not count, so that its slow reader delays nobody.
 const MAX_SMALL_SCRAPE_LEN: usize = 256 << 10;
 
-/// The metrics address cannot be bound.
-#[derive(Debug, thiserror::Error)]
-#[error("cannot listen on listen.metrics {address}")]
-pub struct EndpointError {
-    address: SocketAddr,
-    #[source]
-    source: std::io::Error,
-}
-
-/// The metrics endpoint's bound TCP listener.
-#[derive(Debug)]
-pub(crate) struct Endpoint {
-    listener: TcpListener,
-}
-
-impl Endpoint {
-    /// Binds `address`.
-    ///
-    /// # Errors
-    ///
-    /// If the address is in use or unavailable.
-    pub(crate) async fn bind(address: SocketAddr) -> Result<Self, EndpointError> {
-        let bind_error = |source| EndpointError { address, source };
-        let listener = TcpListener::bind(address).await.map_err(bind_error)?;
-        Ok(Self { listener })
-    }
-
-    /// Serves the metrics and the health probes until `shutdown` is cancelled.
-    pub(crate) async fn serve(self, sources: Sources, shutdown: CancellationToken) {
-        let permits = Arc::new(Semaphore::new(MAX_UNSENT_SCRAPES));
-        let router = router(sources.clone())
-            .route_layer(from_fn_with_state(permits, limit_unsent_scrapes))
-            .merge(super::probes::router(sources));
-        shutdown.run_until_cancelled(plain_http::serve(self.listener, router)).await;
-    }
+/// Serves the metrics and the health probes until `shutdown` is cancelled.
+pub(crate) async fn serve(listener: TcpListener, sources: Sources, shutdown: CancellationToken) {
+    let permits = Arc::new(Semaphore::new(MAX_UNSENT_SCRAPES));
+    let router = router(sources.clone())
+        .route_layer(from_fn_with_state(permits, limit_unsent_scrapes))
+        .merge(super::probes::router(sources));
+    shutdown.run_until_cancelled(plain_http::serve(listener, router)).await;
 }
 
 /// A response body that keeps its permit until the last byte has been written.

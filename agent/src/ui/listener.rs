@@ -1,7 +1,5 @@
 //! The web UI's HTTP listener, with a connection limit and timeouts for slow clients.
 
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,83 +26,58 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before retrying `accept` after an error such as running out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The web UI's address cannot be bound.
-#[derive(Debug, thiserror::Error)]
-#[error("cannot listen on listen.page {address}")]
-pub struct ListenError {
-    address: SocketAddr,
-    #[source]
-    source: io::Error,
-}
-
 /// Notified by a request with a session, which lifts its connection's deadline.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Authenticated(pub(super) Arc<Notify>);
 
-/// The web UI's bound TCP listener.
-#[derive(Debug)]
-pub(crate) struct UiListener(TcpListener);
-
-impl UiListener {
-    /// Binds `address`.
-    ///
-    /// # Errors
-    ///
-    /// If the address is in use or unavailable.
-    pub(crate) async fn bind(address: SocketAddr) -> Result<Self, ListenError> {
-        let bound = TcpListener::bind(address).await;
-        bound.map(Self).map_err(|source| ListenError { address, source })
-    }
-
-    /// Serves the web UI until the agent stops. Uses plain HTTP if there is no certificate.
-    pub(crate) async fn serve(self, ui: WebUi) {
-        let certificate = ui.sessions.as_ref().and_then(|sessions| sessions.shown.clone());
-        let router = router(ui.clone());
-        let mut slots = ConnectionSlots::new(MAX_CONNECTIONS);
-        let mut connection_tasks = JoinSet::new();
-        loop {
-            let accepted = tokio::select! {
-                accepted = self.0.accept() => accepted,
-                Some(_) = connection_tasks.join_next() => continue,
-                () = ui.shutdown.cancelled() => break,
-            };
-            let Ok((connection, from)) = accepted else {
-                sleep(ACCEPT_BACKOFF).await;
-                continue;
-            };
-            // Drop the connection if the limit is reached.
-            let Some(slot) = slots.acquire(from.ip()) else { continue };
-            let authenticated = Authenticated::default();
-            let router = router
-                .clone()
-                .layer(Extension(ClientAddress(from.ip().to_canonical())))
-                .layer(Extension(authenticated.clone()));
-            let (certificate, stopping) =
-                (certificate.clone(), Box::pin(ui.shutdown.clone().cancelled_owned()));
-            let serving = async move {
-                match certificate {
-                    Some(certificate) => {
-                        let acceptor = TlsAcceptor::from(certificate.config());
-                        // A browser that does not trust the certificate disconnects here.
-                        if let Ok(Ok(tls_stream)) =
-                            timeout(CLIENT_TIMEOUT, acceptor.accept(connection)).await
-                        {
-                            serve_http(tls_stream, router, stopping).await;
-                        }
+/// Serves the web UI until the agent stops. Uses plain HTTP if there is no certificate.
+pub(crate) async fn serve(listener: TcpListener, ui: WebUi) {
+    let certificate = ui.sessions.as_ref().and_then(|sessions| sessions.shown.clone());
+    let router = router(ui.clone());
+    let mut slots = ConnectionSlots::new(MAX_CONNECTIONS);
+    let mut connection_tasks = JoinSet::new();
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            Some(_) = connection_tasks.join_next() => continue,
+            () = ui.shutdown.cancelled() => break,
+        };
+        let Ok((connection, from)) = accepted else {
+            sleep(ACCEPT_BACKOFF).await;
+            continue;
+        };
+        // Drop the connection if the limit is reached.
+        let Some(slot) = slots.acquire(from.ip()) else { continue };
+        let authenticated = Authenticated::default();
+        let router = router
+            .clone()
+            .layer(Extension(ClientAddress(from.ip().to_canonical())))
+            .layer(Extension(authenticated.clone()));
+        let (certificate, stopping) =
+            (certificate.clone(), Box::pin(ui.shutdown.clone().cancelled_owned()));
+        let serving = async move {
+            match certificate {
+                Some(certificate) => {
+                    let acceptor = TlsAcceptor::from(certificate.config());
+                    // A browser that does not trust the certificate disconnects here.
+                    if let Ok(Ok(tls_stream)) =
+                        timeout(CLIENT_TIMEOUT, acceptor.accept(connection)).await
+                    {
+                        serve_http(tls_stream, router, stopping).await;
                     }
-                    None => serve_http(connection, router, stopping).await,
                 }
-            };
-            let limit = reach_limit(slot, authenticated, ui.requires_login, ANONYMOUS_LIFETIME);
-            connection_tasks.spawn(async move {
-                tokio::select! {
-                    () = serving => {}
-                    () = limit => {}
-                }
-            });
-        }
-        while connection_tasks.join_next().await.is_some() {}
+                None => serve_http(connection, router, stopping).await,
+            }
+        };
+        let limit = reach_limit(slot, authenticated, ui.requires_login, ANONYMOUS_LIFETIME);
+        connection_tasks.spawn(async move {
+            tokio::select! {
+                () = serving => {}
+                () = limit => {}
+            }
+        });
     }
+    while connection_tasks.join_next().await.is_some() {}
 }
 
 /// Completes when a connection must be closed. Without logins, everybody is authenticated, but still counts.
