@@ -9,7 +9,6 @@ use lvsmesh_kernel::KernelError;
 
 use crate::api::ServerError;
 use crate::lease::LeaseStartError;
-use crate::node::identity::IdentityError;
 use crate::node::owned_kernel_objects::OwnedError;
 use crate::raft::RaftError;
 use crate::setup::bootstrap::BootstrapError;
@@ -18,8 +17,6 @@ use crate::ui::certificate::CertificateError;
 /// Why the agent cannot start, or why it exited.
 #[derive(Debug, thiserror::Error)]
 pub enum AppError {
-    #[error(transparent)]
-    Identity(#[from] IdentityError),
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
     #[error(transparent)]
@@ -56,7 +53,6 @@ impl AppError {
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
-            Self::Identity(error) => error.hint(),
             Self::Bootstrap(error) => error.hint(),
             Self::Raft(error) => error.hint(),
             Self::Kernel(error) => error.hint(),
