@@ -169,20 +169,12 @@ pub struct TlsFiles {
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("cannot read {}", path.display())]
-    Read {
-        path: PathBuf,
-        #[source]
-        source: Unreadable,
-    },
+    Read { path: PathBuf, source: Unreadable },
     /// A value in the file is not UTF-8.
     #[error("{}:{line}: {NOT_UTF_8}", path.display())]
     Damaged { path: PathBuf, line: usize },
     #[error("{} is not valid TOML", path.display())]
-    Syntax {
-        path: PathBuf,
-        #[source]
-        source: Box<toml::de::Error>,
-    },
+    Syntax { path: PathBuf, source: Box<toml::de::Error> },
     /// The file has missing, unknown or invalid values.
     #[error("{} has {} {}:{}", path.display(), faults.len(), if faults.len() == 1 { "error" } else { "errors" }, format_faults(faults))]
     Faults {

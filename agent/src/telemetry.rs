@@ -65,11 +65,7 @@ pub enum TelemetryError {
     Environment(#[from] InvalidEnvVar),
     /// An exporter cannot be created.
     #[error("cannot export to {endpoint}")]
-    Exporter {
-        endpoint: Endpoint,
-        #[source]
-        source: Box<dyn Error + Send + Sync>,
-    },
+    Exporter { endpoint: Endpoint, source: Box<dyn Error + Send + Sync> },
     /// A global `tracing` subscriber is already set.
     #[error("logging is already initialized")]
     Twice(#[from] tracing_subscriber::util::TryInitError),

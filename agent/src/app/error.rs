@@ -38,11 +38,7 @@ pub enum AppError {
     )]
     OlderVoter { node: String, version: String },
     #[error("cannot {doing}")]
-    System {
-        doing: String,
-        #[source]
-        source: io::Error,
-    },
+    System { doing: String, source: io::Error },
     /// A task or thread exited before the agent was stopped.
     #[error("{part} stopped unexpectedly")]
     Ended { part: &'static str },

@@ -79,7 +79,6 @@ pub enum IdentityError {
         /// The operation that failed, as a verb.
         doing: &'static str,
         path: PathBuf,
-        #[source]
         source: io::Error,
     },
 }

@@ -27,11 +27,7 @@ pub enum BootstrapError {
     Tls(#[from] TlsError),
     /// This node's key or certificate from the built-in CA is missing or corrupt.
     #[error("cannot use the certificates and keys in {}", directory.display())]
-    Own {
-        directory: PathBuf,
-        #[source]
-        source: Box<TlsError>,
-    },
+    Own { directory: PathBuf, source: Box<TlsError> },
     #[error(transparent)]
     Keys(#[from] KeysError),
     #[error(transparent)]
@@ -69,7 +65,6 @@ pub enum BootstrapError {
     Address {
         address: String,
         /// The resolver's error, if the lookup failed.
-        #[source]
         source: Option<std::io::Error>,
     },
     #[error("the agent at {address} refused the join request: {reason}")]
@@ -108,11 +103,7 @@ pub enum BootstrapError {
     Gate(#[source] std::io::Error),
     /// A file in the data directory cannot be removed.
     #[error("cannot remove {}", path.display())]
-    Remove {
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    Remove { path: PathBuf, source: std::io::Error },
 }
 
 impl BootstrapError {

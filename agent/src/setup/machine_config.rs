@@ -64,11 +64,7 @@ pub enum MachineError {
     Undecided,
     /// A system call or file operation failed.
     #[error("cannot {doing}")]
-    System {
-        doing: String,
-        #[source]
-        source: io::Error,
-    },
+    System { doing: String, source: io::Error },
 }
 
 impl MachineError {

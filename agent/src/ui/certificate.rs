@@ -37,7 +37,6 @@ pub enum CertificateError {
         /// `read` or `write`.
         doing: &'static str,
         path: PathBuf,
-        #[source]
         source: io::Error,
     },
     /// The files are invalid or do not match.
