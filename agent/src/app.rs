@@ -42,7 +42,7 @@ use error::system_error;
 use optional_listener::OptionalListener;
 use preflight::{create_run_dir, warn_without_ipvs};
 use reload::Reloader;
-use systemd::{Signals, feed_watchdog, notify_systemd};
+use systemd::{feed_watchdog, notify_systemd, register_signals};
 use tasks::{Spawner, TaskExit, task_exit_error};
 pub use unit_socket::UnitRequest;
 use wiring::Wiring;
@@ -115,7 +115,7 @@ pub async fn run(
     if let Some(credentials) = &credentials {
         credentials.check_fleet(&identity.fleet).map_err(BootstrapError::from)?;
     }
-    let (hangups, mut stop_signals) = Signals::register()?.split();
+    let (hangups, mut stop_signals) = register_signals()?;
     Runner::in_run_dir(&config.run_dir).report_agent_started().await;
     let senders = ObserverSenders::default();
     let mut agent =

@@ -6,26 +6,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::error::{AppError, system_error};
 
-pub(super) struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-    hangup: Signal,
-}
-
-impl Signals {
-    pub(super) fn register() -> Result<Self, AppError> {
-        let register = |kind| signal(kind).map_err(system_error("register signal handlers"));
-        Ok(Self {
-            terminate: register(SignalKind::terminate())?,
-            interrupt: register(SignalKind::interrupt())?,
-            hangup: register(SignalKind::hangup())?,
-        })
-    }
-
-    /// Splits the signals into the reload signal (SIGHUP) and the stop signals.
-    pub(super) fn split(self) -> (Signal, StopSignals) {
-        (self.hangup, StopSignals { terminate: self.terminate, interrupt: self.interrupt })
-    }
+/// Registers the handlers, and returns the reload signal (SIGHUP) and the stop signals.
+pub(super) fn register_signals() -> Result<(Signal, StopSignals), AppError> {
+    let register = |kind| signal(kind).map_err(system_error("register signal handlers"));
+    let terminate = register(SignalKind::terminate())?;
+    let interrupt = register(SignalKind::interrupt())?;
+    Ok((register(SignalKind::hangup())?, StopSignals { terminate, interrupt }))
 }
 
 pub(super) struct StopSignals {
