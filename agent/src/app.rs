@@ -137,7 +137,7 @@ pub async fn run(
         config_warning: senders.faults.config_warning.clone(),
         notify_results: senders.notify_results.clone(),
         credentials,
-        log_filter: telemetry.log(),
+        log_filter: telemetry.log_filter.clone(),
         last_certificate_warning: None,
     };
     agent.spawn_systemd_request_handler(&config, reloader, hangups);
@@ -305,7 +305,7 @@ impl Agent {
             reports: StatusReports::default(),
             failback: local.failback.clone(),
             set_handovers: SetHandovers::default(),
-            failover_traces: FailoverTraces::new(telemetry.exports_traces()),
+            failover_traces: FailoverTraces::new(telemetry.exports_traces),
         };
 
         let wiring = Wiring::new(fleet, local, senders, sessions, telemetry);

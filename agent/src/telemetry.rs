@@ -78,11 +78,13 @@ pub struct Telemetry {
     metrics: Option<SdkMeterProvider>,
     logs: Option<SdkLoggerProvider>,
     exports: Exports,
-    exports_traces: bool,
-    log_filter: LogFilter,
-    trace_buffer: TraceBuffer,
-    exemplars: Exemplars,
-    log_buffer: LogBuffer,
+    pub(crate) exports_traces: bool,
+    pub(crate) log_filter: LogFilter,
+    /// The buffered traces of recent changes.
+    pub(crate) trace_buffer: TraceBuffer,
+    /// The exported traces that metrics link to as exemplars.
+    pub(crate) exemplars: Exemplars,
+    pub(crate) log_buffer: LogBuffer,
 }
 
 /// Handle for changing the log filter at run time.
@@ -196,37 +198,10 @@ impl Telemetry {
         (telemetry, errors)
     }
 
-    pub(crate) const fn exports_traces(&self) -> bool {
-        self.exports_traces
-    }
-
-    /// Returns the handle for changing the log filter.
-    #[must_use]
-    pub fn log(&self) -> LogFilter {
-        self.log_filter.clone()
-    }
-
     /// Returns a tracer, which can also record spans retroactively.
     #[must_use]
     pub(crate) fn tracer(&self) -> SdkTracer {
         self.traces.tracer("lvs-agent")
-    }
-
-    /// Returns the exported traces that metrics link to as exemplars.
-    #[must_use]
-    pub(crate) fn exemplars(&self) -> Exemplars {
-        self.exemplars.clone()
-    }
-
-    /// Returns the buffered traces of recent changes.
-    #[must_use]
-    pub(crate) fn trace_buffer(&self) -> TraceBuffer {
-        self.trace_buffer.clone()
-    }
-
-    #[must_use]
-    pub(crate) fn log_buffer(&self) -> LogBuffer {
-        self.log_buffer.clone()
     }
 
     /// Returns the meter for registering instruments, or `None` without an OTLP receiver.

@@ -83,14 +83,14 @@ impl<'a> Wiring<'a> {
             membership: fleet.membership.clone(),
             credentials: local_node.credentials.clone(),
             traffic: Traffic::new(config.telemetry.real_servers),
-            exemplars: telemetry.exemplars(),
+            exemplars: telemetry.exemplars.clone(),
             undelivered: local_node.notification_failures.clone(),
             unpublished: local_node.registry_failures.clone(),
             node: config.name.clone(),
             status: metrics::fleet_status::LatestStatus::default(),
         };
         let sources = metric_sources.clone();
-        let diagnostics = Diagnostics::new(telemetry.log_buffer(), move || {
+        let diagnostics = Diagnostics::new(telemetry.log_buffer.clone(), move || {
             let sources = sources.clone();
             async move { metrics::endpoint::text(&sources).await }
         });
@@ -139,7 +139,7 @@ impl<'a> Wiring<'a> {
                 node_report: local_node.node_report.clone(),
             },
             pool_sync: PoolSync { fleet: fleet.clone(), push_queues: PushQueues::default() },
-            traces: Traces { fleet: fleet.clone(), trace_buffer: telemetry.trace_buffer() },
+            traces: Traces { fleet: fleet.clone(), trace_buffer: telemetry.trace_buffer.clone() },
             doctor: Doctor {
                 fleet: fleet.clone(),
                 config: Arc::clone(config),
@@ -606,7 +606,7 @@ impl<'a> Wiring<'a> {
                 stop(),
             )),
         );
-        if telemetry.exports_traces() {
+        if telemetry.exports_traces {
             let task = release_trace::run(self.fleet(), telemetry.tracer(), stop());
             spawn.spawn_task("release traces", self.when_director_or_voter(task));
         }
