@@ -42,7 +42,7 @@ use fleet_state::{
     sorry_pool_samples, suspect_samples,
 };
 pub(crate) use sample::Sample;
-use sample::{bool_sample, count_sample, labelled_sample, value_sample};
+use sample::{bool_sample, count_sample, labelled_sample, new_sample, value_sample};
 pub use traffic::Traffic;
 
 /// Handles from which the metrics are read.
@@ -153,32 +153,15 @@ const METRICS: &[Measure] = &[
     gauge("route.exported", "1 if a BGP session exports this director's announcement, 0 if none does or the routing daemon cannot be queried; absent without `[routing]`", |s| routed_vips::route_exported_samples(&s.observer.routes.borrow())),
     gauge("bgp.session_up", "1 if the routing daemon's BGP session is established", |s| routed_vips::bgp_session_samples(&s.observer.routes.borrow())),
     gauge("vip.authority", "1 for the mode in which this node holds the default set: `lease`, or, without a quorum, `sticky` or `vrrp-fallback`", holding_mode_samples),
-    Measure {
-        name: "lease.remaining",
-        unit: "s",
-        help: "Remaining lease time; 0 without a lease",
-        kind: Kind::Gauge,
-        read: |s| vec![Sample { labels: Vec::new(), value: s.lease.remaining().as_secs_f64() }],
-    },
-    Measure {
-        name: "lease.promise",
-        unit: "s",
-        help: "How long this holder asks the voters not to elect another leader; an unresponsive holder is replaced after this time",
-        kind: Kind::Gauge,
-        read: |s| {
-            vec![Sample {
-                labels: Vec::new(),
-                value: s.lease.counters.promise.get().as_secs_f64(),
-            }]
-        },
-    },
-    Measure {
-        name: "certificate.end",
-        unit: "s",
-        help: "Expiry of this node's certificate or of its CA, whichever is earlier, as Unix time; absent without TLS",
-        kind: Kind::Gauge,
-        read: |s| s.credentials.iter().flat_map(|files| value_sample(files.expiry().at)).collect(),
-    },
+    Measure { unit: "s", ..gauge("lease.remaining", "Remaining lease time; 0 without a lease",
+        |s| duration_sample(s.lease.remaining())) },
+    Measure { unit: "s", ..gauge("lease.promise",
+        "How long this holder asks the voters not to elect another leader; an unresponsive holder is replaced after \
+         this time",
+        |s| duration_sample(s.lease.counters.promise.get())) },
+    Measure { unit: "s", ..gauge("certificate.end",
+        "Expiry of this node's certificate or of its CA, whichever is earlier, as Unix time; absent without TLS",
+        |s| s.credentials.iter().flat_map(|files| value_sample(files.expiry().at)).collect()) },
     counter("vrrp.adverts", "VRRP adverts sent", |s| value_sample(s.lease.counters.adverts_sent.get())),
     counter("vrrp.foreign_adverts", "VRRP adverts received from routers outside the fleet", |s| value_sample(s.lease.counters.foreign_adverts.get())),
     counter("vrrp.odd_adverts", "VRRP adverts received that were malformed, had a TTL other than 255, or did not match the VIP group", invalid_advert_samples),
@@ -355,20 +338,17 @@ fn failover_samples(sources: &Sources) -> Vec<Sample> {
         (served_state(sources), sources.lease.counters.failovers.borrow().clone());
     let is_director = state.member_by_name(&sources.node).is_some_and(|it| it.is_director());
     let sample = |set: &SetName| {
-        let mut samples = value_sample(by_set.get(set).map_or(0, |(count, _)| *count));
-        samples[0].labels.push(("set", set.to_string()));
-        samples
+        let count = by_set.get(set).map_or(0, |(count, _)| *count);
+        new_sample(vec![("set", set.to_string())], count)
     };
-    state.document().failover_sets().into_iter().filter(|_| is_director).flat_map(sample).collect()
+    state.document().failover_sets().into_iter().filter(|_| is_director).map(sample).collect()
 }
 
 fn dropped_telemetry_samples() -> Vec<Sample> {
     let sample = |signal: Signal| {
-        let mut samples = value_sample(dropped_items(signal));
-        samples[0].labels.push(("signal", signal.name().to_owned()));
-        samples
+        new_sample(vec![("signal", signal.name().to_owned())], dropped_items(signal))
     };
-    [Signal::Traces, Signal::Metrics, Signal::Logs].into_iter().flat_map(sample).collect()
+    [Signal::Traces, Signal::Metrics, Signal::Logs].map(sample).into()
 }
 
 fn link_loss_samples(sources: &Sources) -> Vec<Sample> {
@@ -423,11 +403,7 @@ fn duration_sample(duration: Duration) -> Vec<Sample> {
 fn invalid_advert_samples(sources: &Sources) -> Vec<Sample> {
     let counters = &sources.lease.counters;
     let sample_for = |reason: Reason| {
-        let count = value_sample(counters.odd_adverts(reason).get());
-        count.into_iter().map(move |sample| Sample {
-            labels: vec![("reason", reason.name().to_owned())],
-            ..sample
-        })
+        new_sample(vec![("reason", reason.name().to_owned())], counters.odd_adverts(reason).get())
     };
-    Reason::ALL.into_iter().flat_map(sample_for).collect()
+    Reason::ALL.into_iter().map(sample_for).collect()
 }

@@ -5,21 +5,15 @@ use lvsmesh_core::model::Attach;
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::State;
 
-use super::sample::{Sample, labelled_sample};
+use super::sample::{Sample, labelled_sample, new_sample};
 use crate::fleet::reports::route_announcement_status::OwnRoutes;
 
 pub(super) fn vip_group_count_samples(state: &State) -> Vec<Sample> {
     let sample = |attach: Attach| {
-        let count = state
-            .document()
-            .vips
-            .iter()
-            .filter(|vip| vip.attach == attach)
-            .map(|_| 1.0)
-            .fold(0.0, |sum, one| sum + one);
-        labelled_sample(&[("attach", attach.name())], count)
+        let count = state.document().vips.iter().filter(|vip| vip.attach == attach).count();
+        new_sample(vec![("attach", attach.name().to_owned())], count as u64)
     };
-    Attach::ALL.map(sample).concat()
+    Attach::ALL.map(sample).into()
 }
 
 pub(super) fn should_announce_samples(state: &State, node: &str) -> Vec<Sample> {

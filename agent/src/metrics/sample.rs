@@ -8,12 +8,18 @@ pub struct Sample {
     pub value: f64,
 }
 
+pub(super) type Labels = Vec<(&'static str, String)>;
+
 #[expect(
     clippy::cast_precision_loss,
     reason = "both exporters carry doubles; a count is exact up to 2^53"
 )]
+pub(super) const fn new_sample(labels: Labels, value: u64) -> Sample {
+    Sample { labels, value: value as f64 }
+}
+
 pub(super) fn value_sample(value: u64) -> Vec<Sample> {
-    vec![Sample { labels: Vec::new(), value: value as f64 }]
+    vec![new_sample(Vec::new(), value)]
 }
 
 pub(super) fn count_sample(value: usize) -> Vec<Sample> {

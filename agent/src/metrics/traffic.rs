@@ -14,7 +14,7 @@ use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::{Ipvs, Listing, Statistics};
 use tokio::time::Instant;
 
-use super::sample::Sample;
+use super::sample::{Labels, Sample, new_sample};
 
 /// Minimum time between reads of the counters. The kernel's own statistics are up to two seconds old.
 const CACHE_TTL: Duration = Duration::from_secs(1);
@@ -208,22 +208,12 @@ const fn add_statistics(sum: &mut Statistics, more: Statistics) {
     sum.bytes_out += more.bytes_out;
 }
 
-type Labels = Vec<(&'static str, String)>;
-
 fn service_labels(name: &str) -> Labels {
     vec![("service", name.to_owned())]
 }
 
 fn real_server_labels((name, address): &(String, SocketAddr)) -> Labels {
     vec![("service", name.clone()), ("real_server", address.to_string())]
-}
-
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "both exporters carry doubles; a count is exact up to 2^53"
-)]
-const fn new_sample(labels: Labels, value: u64) -> Sample {
-    Sample { labels, value: value as f64 }
 }
 
 fn direction_samples(labels: &Labels, (from_clients, to_clients): (u64, u64)) -> [Sample; 2] {
