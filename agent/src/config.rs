@@ -65,7 +65,7 @@ pub fn template() -> String {
 pub const PATH: &str = "/etc/lvsmesh/agent.toml";
 
 const DEFAULT_DATA_DIR: &str = "/var/lib/lvsmesh";
-const DEFAULT_GRPC_PORT: u16 = 7400;
+pub(crate) const DEFAULT_GRPC_PORT: u16 = 7400;
 const DEFAULT_LEASE_PORT: u16 = 7401;
 const DEFAULT_METRICS_ADDRESS: &str = "127.0.0.1:7402";
 

@@ -22,3 +22,4 @@ pub mod tracked_processes;
 pub use config_edits::{ConfigEdit, SharedOptions};
 pub use instructions::instructions_after_init;
 pub use join::join;
+pub(crate) use join::request_admission;

@@ -19,8 +19,8 @@ use super::systemd::{feed_watchdog, notify_systemd};
 use crate::config::{Config, Join};
 use crate::node::identity::{Identity, IdentityError};
 use crate::setup::bootstrap::{self, BootstrapError};
-use crate::setup::enrol;
 use crate::setup::machine_config::{Machine, MachineOptions, lock};
+use crate::setup::{enrol, request_admission};
 use crate::transport::plain_http;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -110,10 +110,7 @@ async fn try_join(
             .map_err(|error| BootstrapError::Unreachable { address, reason: error.to_string() })?,
     );
     let _lock = lock(path);
-    let identity = match token {
-        Some(token) => enrol::join(&mut machine, address, &token, insecure).await?,
-        None => bootstrap::join(&mut machine, address, insecure).await?,
-    };
+    let identity = request_admission(&mut machine, address, token.as_ref(), insecure).await?;
     tracing::info!(fleet = identity.fleet, node = identity.name, id = %identity.id, "joined");
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use lvsmesh_core::model::NodeName;
-use lvsmesh_core::model::text::parse_duration;
+use lvsmesh_core::model::text::{is_name, parse_duration};
 
 use super::errors::{CommandError, DurationError, NameError, ValueError};
 use super::toml_reader::parse_string;
@@ -21,11 +21,10 @@ pub(super) fn parse_string_list(value: toml::Value) -> Result<Vec<String>, Value
 
 pub(super) fn parse_name(value: toml::Value) -> Result<NodeName, ValueError> {
     let name = parse_string(value)?;
-    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     if !(1..=63).contains(&name.len()) {
         return Err(NameError::Length { name }.into());
     }
-    match name.bytes().all(is_allowed) {
+    match is_name(&name) {
         true => Ok(name),
         false => Err(NameError::Characters { name }.into()),
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::join_all;
 use lvsmesh_core::change::preview::no_standby_notes;
@@ -16,6 +16,7 @@ use lvsmesh_core::failover::director_ranking::disconnected;
 use lvsmesh_core::kernel_target::{Holdings, plan_node_holding};
 use lvsmesh_core::model::{Member, NoQuorum};
 use lvsmesh_core::state::State;
+use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_kernel::icmp_echo::EchoSocket;
 use lvsmesh_kernel::interface::next_hop;
 use lvsmesh_kernel::ipvs::Ipvs;
@@ -112,7 +113,7 @@ impl Doctor {
             );
             findings.extend(ipvs_table_finding(&state).await);
             let certificates = doctor::LongLivedCertificate::all(&state);
-            findings.extend(certificates.iter().filter_map(|it| it.finding(now_unix_ms())));
+            findings.extend(certificates.iter().filter_map(|it| it.finding(unix_ms())));
             let state = Arc::clone(&state);
             let examine =
                 move || super::forwarding::forwarding_findings(&state, &machine.interfaces);
@@ -414,7 +415,7 @@ impl Doctor {
         {
             let fleet = self.fleet.clone();
             requests.spawn(async move {
-                let (started_at, sent_ms) = (Instant::now(), now_unix_ms());
+                let (started_at, sent_ms) = (Instant::now(), unix_ms());
                 let status = fleet.query_status(&member).await.ok()?;
                 let round_trip = started_at.elapsed();
                 Some(Offset {
@@ -437,11 +438,6 @@ async fn ipvs_table_finding(state: &State) -> Option<Finding> {
     let counters = ipvs.list().await.ok()?.counters.into_values();
     let entries = counters.flat_map(|it| [it.active, it.inactive, it.persistent]).map(u64::from);
     doctor::connection_tables::check_ipvs_table(entries.sum(), buckets)
-}
-
-fn now_unix_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or_default()
 }
 
 /// Returns by how many milliseconds a remote clock is ahead, given that it reported `remote_ms` for a request sent at

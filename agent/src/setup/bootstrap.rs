@@ -2,13 +2,15 @@
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Candidate};
 use lvsmesh_core::error_chain::chain;
+use lvsmesh_core::model::text::is_name;
 use lvsmesh_core::model::{Document, Fleet, Member, NoQuorum, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
+use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::internal::v1::{self as wire, JoinRequest, JoinResponse};
 use tonic::{Request, Response, Status};
 
@@ -16,10 +18,9 @@ use super::address_checks::{
     answering_address, warn_of_missing_addresses, warn_of_unreachable_leader,
 };
 pub use super::error::BootstrapError;
-use super::error::DEFAULT_GRPC_PORT;
 use super::initial_ca::{self, Invitation};
 use super::machine_config::{Machine, MachineError};
-use crate::config::Config;
+use crate::config::{Config, DEFAULT_GRPC_PORT};
 use crate::fleet::calls::call_error::CallError;
 use crate::node::identity::{Identity, random_key};
 use crate::pki::key_store::KeyStore;
@@ -96,8 +97,7 @@ pub struct Started {
 /// If this machine is already in a fleet, or the data directory cannot be written.
 pub fn init(machine: &Machine, fleet: &str, insecure: bool) -> Result<Started, BootstrapError> {
     let config = &machine.config;
-    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    if !(1..=63).contains(&fleet.len()) || !fleet.bytes().all(is_allowed) {
+    if !is_name(fleet) {
         return Err(BootstrapError::Fleet { name: fleet.to_owned() });
     }
     let uses_built_in_ca = config.tls.is_none() && !insecure;
@@ -129,14 +129,13 @@ pub fn init(machine: &Machine, fleet: &str, insecure: bool) -> Result<Started, B
 
 /// Returns the first revision of a pair.
 fn pair_document(fleet: &str, node: &str) -> Apply {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let fleet = Fleet { name: fleet.to_owned(), no_quorum: NoQuorum::Auto, ..Fleet::default() };
     Apply {
         document: Document { fleet, ..Document::default() },
         expected_revision: None,
         author: format!("local/{node}"),
         message: "lvs-agent init --pair".to_owned(),
-        unix_ms: u64::try_from(now.as_millis()).unwrap_or_default(),
+        unix_ms: unix_ms(),
     }
 }
 

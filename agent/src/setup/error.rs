@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use lvsmesh_kernel::KernelError;
 
 use super::machine_config::MachineError;
+use crate::config::DEFAULT_GRPC_PORT;
 use crate::node::identity::IdentityError;
 use crate::pki::issuer::IssueError;
 use crate::pki::join_token::InvalidToken;
@@ -13,8 +14,6 @@ use crate::pki::key_store::KeysError;
 use crate::raft::storage::StoreError;
 use crate::reconcile::TeardownError;
 use crate::tls::credentials::TlsError;
-
-pub(super) const DEFAULT_GRPC_PORT: u16 = 7400;
 
 /// Why a setup command failed.
 #[derive(Debug, thiserror::Error)]

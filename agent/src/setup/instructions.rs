@@ -4,9 +4,9 @@ use lvsmesh_core::model::Role;
 
 use super::address_checks::alternative_addresses;
 use super::config_edits::SharedOptions;
-use super::error::DEFAULT_GRPC_PORT;
 use super::initial_ca::Invitation;
 use super::machine_config::{Machine, MachineOptions};
+use crate::config::DEFAULT_GRPC_PORT;
 
 const PAIR_RISK: &str = "As a pair, either machine serves alone, so both hold the VIPs if the network between them splits.";
 

@@ -38,7 +38,8 @@ pub async fn join(
     request_admission(machine, address, token, insecure).await
 }
 
-async fn request_admission(
+/// Joins with the token if there is one, or else with the configured certificate or without TLS.
+pub(crate) async fn request_admission(
     machine: &mut Machine,
     address: SocketAddr,
     token: Option<&JoinToken>,

@@ -11,7 +11,7 @@ mod warnings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use lvsmesh_core::command::Command;
 use lvsmesh_core::failover::SetReport;
@@ -22,7 +22,7 @@ use lvsmesh_core::kernel_target::Interfaces;
 use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
-use lvsmesh_kernel::clock::raw_now;
+use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use lvsmesh_proto::convert::encode_entry_at;
 use lvsmesh_proto::internal::v1::{ExclusiveItem, HashedService, Outage, SelfResponse};
 use lvsmesh_proto::v1;
@@ -275,7 +275,7 @@ impl LocalNode {
         response.incarnation = self.incarnation;
         response.level = LEVEL;
         response.source_commit = lvsmesh_proto::version::commit().to_owned();
-        response.unix_ms = millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+        response.unix_ms = unix_ms();
         response.page.clone_from(&self.ui_origin);
         response.unheard.clone_from(&snapshot.missing_listeners);
         if self.is_director(&snapshot.state) {
