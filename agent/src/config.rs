@@ -344,14 +344,12 @@ impl Config {
 
         let checks = check_programs::read_section(root.section("checks"));
         let track = track::read_section(root.section("track"));
-        let has_tracked_items = !track.items.is_empty();
-        if has_tracked_items && roles.as_ref().is_some_and(|roles| !roles.contains(&Role::Director))
-        {
+        let may_be_director = roles.as_ref().is_none_or(|roles| roles.contains(&Role::Director));
+        if !track.items.is_empty() && !may_be_director {
             let key = if track.programs.commands.is_empty() { "track" } else { "track.commands" };
             root.add_fault(key, KeyError::TrackOnRealServer);
         }
 
-        let may_be_director = roles.as_ref().is_none_or(|roles| roles.contains(&Role::Director));
         let routing = routing_daemon::read_section(root.section("routing"), may_be_director);
         let join = root.optional_section("join").and_then(join::read_section);
         let telemetry = telemetry::read_section(root.section("telemetry"));
@@ -372,7 +370,7 @@ impl Config {
                     lease: advertised_lease.unwrap_or(SocketAddr::new(first, lease.port())),
                 },
                 listen: Listen { grpc, lease, metrics: metrics?, page: listen_page },
-                page: page?,
+                page,
                 addresses,
                 tls,
                 certificate_lifetime: certificate_lifetime?,

@@ -24,8 +24,6 @@ pub struct Script {
     pub group: Option<String>,
 }
 
-impl Script {}
-
 /// Reads each `[SECTION.key.NAME]` table with `read_entry`, and returns the results by name.
 pub(super) fn read_named_subtables<T>(
     section: &mut Section<'_>,

@@ -30,9 +30,8 @@ impl<'a> Section<'a> {
 
     /// Returns the table under `key`, or an empty section if it is absent.
     pub(super) fn section(&mut self, key: &'static str) -> Section<'_> {
-        let key_prefix = format!("{}{key}.", self.key_prefix);
         let table = self.read_optional(key, parse_table).unwrap_or_default();
-        Section { key_prefix, table, known_keys: Vec::new(), faults: self.faults }
+        self.child(key, table)
     }
 
     /// Returns the keys that have not been read yet.
@@ -44,20 +43,18 @@ impl<'a> Section<'a> {
     pub(super) fn named_section(&mut self, key: &str) -> Section<'_> {
         let parsed = self.table.remove(key).map(parse_table).transpose();
         let table = parsed.map_err(|error| self.add_fault(key, error)).ok().flatten();
-        let key_prefix = format!("{}{key}.", self.key_prefix);
-        Section {
-            key_prefix,
-            table: table.unwrap_or_default(),
-            known_keys: Vec::new(),
-            faults: self.faults,
-        }
+        self.child(key, table.unwrap_or_default())
     }
 
     /// Returns the table under `key`, or `None` if it is absent.
     pub(super) fn optional_section(&mut self, key: &'static str) -> Option<Section<'_>> {
-        let key_prefix = format!("{}{key}.", self.key_prefix);
         let table = self.read_optional(key, parse_table)?;
-        Some(Section { key_prefix, table, known_keys: Vec::new(), faults: self.faults })
+        Some(self.child(key, table))
+    }
+
+    fn child(&mut self, key: &str, table: toml::Table) -> Section<'_> {
+        let key_prefix = format!("{}{key}.", self.key_prefix);
+        Section { key_prefix, table, known_keys: Vec::new(), faults: self.faults }
     }
 
     pub(super) fn read_optional<T>(
@@ -96,8 +93,8 @@ impl<'a> Section<'a> {
     }
 
     /// Records an error for each key that was not read.
-    pub(super) fn reject_unknown_keys(self) {
-        for key in self.table.keys() {
+    pub(super) fn reject_unknown_keys(mut self) {
+        for key in std::mem::take(&mut self.table).keys() {
             let error = match nearest(key, self.known_keys.iter().copied()) {
                 Some(suggestion) => KeyError::Misspelt { suggestion },
                 None if self.key_prefix.is_empty() => {
@@ -105,10 +102,7 @@ impl<'a> Section<'a> {
                 }
                 None => KeyError::Unknown { known_keys: self.known_keys.clone() },
             };
-            self.faults.push(Fault {
-                key: format!("{}{key}", self.key_prefix),
-                message: error.to_string(),
-            });
+            self.add_fault(key, error);
         }
     }
 

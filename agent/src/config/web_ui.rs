@@ -16,7 +16,7 @@ pub struct PageNames {
     pub files: Option<(PathBuf, PathBuf)>,
 }
 
-pub(super) fn read_section(mut section: Section<'_>, is_ui_enabled: bool) -> Option<PageNames> {
+pub(super) fn read_section(mut section: Section<'_>, is_ui_enabled: bool) -> PageNames {
     let name = section.read_optional("name", parse_host_name);
     let cert = section.read_optional("cert", parse_absolute_path);
     let key = section.read_optional("key", parse_absolute_path);
@@ -24,20 +24,13 @@ pub(super) fn read_section(mut section: Section<'_>, is_ui_enabled: bool) -> Opt
     if !is_ui_enabled && (name.is_some() || cert.is_some() || key.is_some()) {
         section.add_fault(reported_key, KeyError::WebUiDisabled);
     }
-    let files = match (cert, key) {
-        (Some(cert), Some(key)) => Some((cert, key)),
-        (None, None) => None,
-        (Some(_), None) => {
-            section.add_fault("key", KeyError::RequiredWith { other_key: "page.cert" });
-            None
-        }
-        (None, Some(_)) => {
-            section.add_fault("cert", KeyError::RequiredWith { other_key: "page.key" });
-            None
-        }
-    };
+    if cert.is_some() && key.is_none() {
+        section.add_fault("key", KeyError::RequiredWith { other_key: "page.cert" });
+    } else if key.is_some() && cert.is_none() {
+        section.add_fault("cert", KeyError::RequiredWith { other_key: "page.key" });
+    }
     section.reject_unknown_keys();
-    Some(PageNames { name, files })
+    PageNames { name, files: cert.zip(key) }
 }
 
 fn parse_host_name(value: toml::Value) -> Result<String, ValueError> {
