@@ -212,60 +212,37 @@ impl Doctor {
         let failover = self.observer.failover_state.borrow().clone();
         let remedy = "unless that is intended, as on a database replica, repair it or correct `[track]` in \
              agent.toml; a healthier director takes the VIPs";
-        let mut findings: Vec<Finding> = failover
-            .tracked_item_failures
-            .values()
-            .flatten()
-            .map(|reason| Finding::warning(Check::Tracking, reason, remedy))
-            .collect();
+        let mut findings = Vec::new();
+        for reason in failover.tracked_item_failures.values().flatten() {
+            findings.push(Finding::warning(Check::Tracking, reason, remedy));
+        }
         let remedy = "repair the script; without `ensure` it is not retried, so run it by hand";
-        let failed = self
-            .observer
-            .notify_results
-            .borrow()
-            .failures_by_script()
-            .into_values()
-            .collect::<Vec<_>>();
-        findings.extend(
-            failed.iter().map(|reason| Finding::warning(Check::Configuration, reason, remedy)),
-        );
-        let (config, remedy) = (
-            self.observer.faults.config_warning.borrow().clone(),
-            "the agent keeps its previous settings",
-        );
-        findings
-            .extend(config.map(|problem| Finding::warning(Check::Configuration, problem, remedy)));
-        findings.extend(failover.is_raft_log_lagging.then(|| {
-            Finding::warning(
-                Check::Log,
-                LOG_LAG_WARNING,
-                "stop no other voter until it has caught up",
-            )
-        }));
+        for reason in self.observer.notify_results.borrow().failures_by_script().into_values() {
+            findings.push(Finding::warning(Check::Configuration, reason, remedy));
+        }
+        if let Some(problem) = self.observer.faults.config_warning.borrow().clone() {
+            let remedy = "the agent keeps its previous settings";
+            findings.push(Finding::warning(Check::Configuration, problem, remedy));
+        }
+        if failover.is_raft_log_lagging {
+            let remedy = "stop no other voter until it has caught up";
+            findings.push(Finding::warning(Check::Log, LOG_LAG_WARNING, remedy));
+        }
         let remedy =
             "free the address, or remove it from the group; the other addresses are served";
         findings.extend(lease_status.unserved_addresses.iter().map(|(group, reason)| {
             Finding::fault(Check::Vip, format!("vips/{group}: {reason}"), remedy)
         }));
-        let conflicts = lease_status.address_conflicts.iter();
-        for (group, conflict) in
-            conflicts.filter(|(group, _)| !lease_status.unserved_addresses.contains_key(*group))
-        {
-            findings.push(Finding::warning(
-                Check::Vip,
-                format!("vips/{group}: {conflict}"),
-                doctor::STRANGER_REMEDY,
-            ));
+        for (group, conflict) in &lease_status.address_conflicts {
+            if !lease_status.unserved_addresses.contains_key(group) {
+                let problem = format!("vips/{group}: {conflict}");
+                findings.push(Finding::warning(Check::Vip, problem, doctor::STRANGER_REMEDY));
+            }
         }
         let remedy = "free the port, or change it in agent.toml; the agent retries every second";
-        findings.extend(
-            self.observer
-                .faults
-                .listener_errors
-                .borrow()
-                .values()
-                .map(|reason| Finding::warning(Check::Port, reason, remedy)),
-        );
+        for reason in self.observer.faults.listener_errors.borrow().values() {
+            findings.push(Finding::warning(Check::Port, reason, remedy));
+        }
         findings
     }
 
@@ -288,13 +265,8 @@ impl Doctor {
                 grpc.port(),
                 lease.port()
             );
-            (!is_open).then(|| {
-                Finding::fault(
-                    Check::Port,
-                    format!("{name} answers ping, but TCP {grpc} is blocked"),
-                    remedy,
-                )
-            })
+            let problem = format!("{name} answers ping, but TCP {grpc} is blocked");
+            (!is_open).then(|| Finding::fault(Check::Port, problem, remedy))
         };
         let members: Vec<Member> = node_ids(&unreachable_voters)
             .into_iter()
@@ -310,30 +282,22 @@ impl Doctor {
         }
         let (voters, statuses) = self.fleet.query_voters().await;
         let risks = FailureImpact::new(state, &voters, &statuses);
-        let links = risks.broken_link_warnings().into_iter().map(|problem| {
-            Finding::warning(
-                Check::Port,
-                problem,
-                "open the gRPC and lease ports between all voters, in both directions",
-            )
-        });
-        let single_points_of_failure =
-            risks.warnings().into_iter().filter(|_| self.strict_pair_warning(state).is_none());
-        let single_points_of_failure = single_points_of_failure.map(|problem| {
-            Finding::warning(
-                Check::Redundancy,
-                problem,
-                "fix the warnings in `lvsctl status` before any maintenance",
-            )
-        });
-        let only_director = only_director_note(state).map(|note| {
-            Finding::note(
-                Check::Redundancy,
-                note,
-                format!("to add one, run `{ADD_DIRECTOR_COMMAND}`"),
-            )
-        });
-        links.chain(single_points_of_failure).chain(only_director).collect()
+        let mut findings = Vec::new();
+        for problem in risks.broken_link_warnings() {
+            let remedy = "open the gRPC and lease ports between all voters, in both directions";
+            findings.push(Finding::warning(Check::Port, problem, remedy));
+        }
+        if self.strict_pair_warning(state).is_none() {
+            for problem in risks.warnings() {
+                let remedy = "fix the warnings in `lvsctl status` before any maintenance";
+                findings.push(Finding::warning(Check::Redundancy, problem, remedy));
+            }
+        }
+        if let Some(note) = only_director_note(state) {
+            let advice = format!("to add one, run `{ADD_DIRECTOR_COMMAND}`");
+            findings.push(Finding::note(Check::Redundancy, note, advice));
+        }
+        findings
     }
 
     /// Returns the kernel modules that this node would need as the holder. Omits IPVS itself, which the node's report

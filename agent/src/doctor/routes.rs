@@ -25,19 +25,11 @@ pub(super) fn bgp_route_findings(state: &State, node: &str, routes: &OwnRoutes) 
     );
     if routes.bgp_sessions.is_none() {
         let problem = "the agent cannot tell whether a router receives its routes";
-        findings.push(Finding::warning(
-            Check::Bgp,
-            problem,
-            "set `bird` or `frr` under an uncommented `[routing]` in agent.toml",
-        ));
+        let remedy = "set `bird` or `frr` under an uncommented `[routing]` in agent.toml";
+        findings.push(Finding::warning(Check::Bgp, problem, remedy));
     }
-    for session in routes
-        .bgp_sessions
-        .iter()
-        .flatten()
-        .flatten()
-        .filter(|it| it.is_established() && it.bfd != Bfd::Up)
-    {
+    let sessions = routes.bgp_sessions.iter().flatten().flatten();
+    for session in sessions.filter(|it| it.is_established() && it.bfd != Bfd::Up) {
         let bfd = if session.bfd == Bfd::Off {
             "has no BFD"
         } else {
@@ -47,11 +39,8 @@ pub(super) fn bgp_route_findings(state: &State, node: &str, routes: &OwnRoutes) 
             "BGP session {} {bfd}: if this machine dies, the router sends it traffic until the hold timer expires",
             session.name
         );
-        findings.push(Finding::warning(
-            Check::Bgp,
-            problem,
-            "enable BFD on this director and on the router",
-        ));
+        let remedy = "enable BFD on this director and on the router";
+        findings.push(Finding::warning(Check::Bgp, problem, remedy));
     }
     findings
 }
