@@ -4,8 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use super::writers::{self, is_sticky};
-use crate::shell::quote;
+use super::writers::{self, check_component};
 
 /// The `PATH` of started programs. They inherit nothing from the agent's environment, which contains systemd's sockets.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -42,19 +41,8 @@ pub fn check_protected(file: &Path, trusted: &[u32]) -> Result<(), Refusal> {
     let canonical = fs::canonicalize(file).map_err(unreadable)?;
     for path in canonical.ancestors().chain(file.ancestors()) {
         let metadata = fs::symlink_metadata(path).map_err(unreadable)?;
-        let display_path = quote(&path.to_string_lossy());
-        if !trusted.contains(&metadata.uid()) {
-            return Err(Refusal::Permissions(format!(
-                "{display_path} belongs to another user; run `chown -h root {display_path}`"
-            )));
-        }
-        let writable_by_others =
-            metadata.mode() & if metadata.gid() == 0 { 0o002 } else { 0o022 } != 0;
-        if writable_by_others && !metadata.is_symlink() && !is_sticky(&metadata) {
-            return Err(Refusal::Permissions(format!(
-                "other users can write {display_path}; run `chmod go-w {display_path}`"
-            )));
-        }
+        check_component(path, &metadata, trusted, || metadata.gid() != 0)
+            .map_err(Refusal::Permissions)?;
     }
     writers::check_only_trusted_writers(file, trusted).map_err(Refusal::Permissions)
 }

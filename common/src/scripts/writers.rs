@@ -39,7 +39,8 @@ pub(super) fn check_only_trusted_writers(file: &Path, trusted: &[u32]) -> Result
         // A symlink's owner matters only in a sticky directory, where the owner can replace it.
         let must_check = !metadata.is_symlink() || in_shared_directory;
         if must_check && !private_dirs.iter().any(|directory| path.starts_with(directory)) {
-            check_component(&path, &metadata, trusted)?;
+            let has_untrusted_writer = || has_untrusted_acl_writer(&path, &metadata, trusted);
+            check_component(&path, &metadata, trusted, has_untrusted_writer)?;
         }
         if metadata.is_symlink() {
             links += 1;
@@ -56,26 +57,25 @@ pub(super) fn check_only_trusted_writers(file: &Path, trusted: &[u32]) -> Result
 }
 
 /// Whether this is a sticky directory, in which only an entry's owner can replace the entry.
-pub(super) fn is_sticky(metadata: &Metadata) -> bool {
+fn is_sticky(metadata: &Metadata) -> bool {
     metadata.is_dir() && metadata.mode() & 0o1000 != 0
 }
 
-fn check_component(path: &Path, metadata: &Metadata, trusted: &[u32]) -> Result<(), String> {
+/// Checks one file's owner and mode. `is_group_untrusted` is asked only if the mode lets the group write.
+pub(super) fn check_component(
+    path: &Path,
+    metadata: &Metadata,
+    trusted: &[u32],
+    is_group_untrusted: impl Fn() -> bool,
+) -> Result<(), String> {
     let display_path = quote(&path.to_string_lossy());
     if !trusted.contains(&metadata.uid()) {
         return Err(format!(
             "{display_path} belongs to another user; run `chown -h root {display_path}`"
         ));
     }
-    let untrusted = |(tag, id): (u16, u32)| match tag {
-        ACL_USER => !trusted.contains(&id),
-        ACL_GROUP => has_untrusted_member(id, trusted),
-        ACL_GROUP_OBJ => has_untrusted_member(metadata.gid(), trusted),
-        _ => false,
-    };
     // With an ACL, the group bits are the ACL mask, so `chmod go-w` fixes that case too.
-    let is_group_writable =
-        || metadata.mode() & 0o020 != 0 && writable_acl_entries(path).into_iter().any(untrusted);
+    let is_group_writable = || metadata.mode() & 0o020 != 0 && is_group_untrusted();
     if !metadata.is_symlink()
         && !is_sticky(metadata)
         && (metadata.mode() & 0o002 != 0 || is_group_writable())
@@ -85,6 +85,17 @@ fn check_component(path: &Path, metadata: &Metadata, trusted: &[u32]) -> Result<
         ));
     }
     Ok(())
+}
+
+/// Whether the owning group or an ACL entry lets a user outside `trusted` write.
+fn has_untrusted_acl_writer(path: &Path, metadata: &Metadata, trusted: &[u32]) -> bool {
+    let untrusted = |(tag, id): (u16, u32)| match tag {
+        ACL_USER => !trusted.contains(&id),
+        ACL_GROUP => has_untrusted_member(id, trusted),
+        ACL_GROUP_OBJ => has_untrusted_member(metadata.gid(), trusted),
+        _ => false,
+    };
+    writable_acl_entries(path).into_iter().any(untrusted)
 }
 
 /// Returns the tag and ID of each ACL entry that allows writing. Without an ACL, returns the owning group.
