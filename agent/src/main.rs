@@ -51,6 +51,14 @@ fn map_error_with_hint<E: Error>(
     move |error| Failure { error: chain(&error), hint: hint(&error) }
 }
 
+fn without_hint(error: impl Error) -> Failure {
+    Failure { error: chain(&error), hint: None }
+}
+
+fn load_config(path: &Path) -> Result<Config, Failure> {
+    Config::load(path).map_err(map_error_with_hint(config::ConfigError::hint))
+}
+
 fn main() -> ExitCode {
     lvsmesh_proto::version::set_commit(lvsmesh_commit::commit!());
     let arguments = Arguments::parse();
@@ -64,7 +72,7 @@ fn main() -> ExitCode {
         Some(Command::Guard { run_dir }) => {
             // The guard waits for signals that no other thread may receive, so it starts no runtime or exporter.
             let _log_guard = init_stderr_log();
-            crash_guard::main(&run_dir).map_err(map_error_with_hint(|_| None))
+            crash_guard::main(&run_dir).map_err(without_hint)
         }
         Some(Command::Scripts { config }) => run_scripts(&config),
         Some(Command::CheckScripts { config }) => check_scripts(&config),
@@ -92,24 +100,23 @@ fn main() -> ExitCode {
 
 fn block_on<T>(task: impl Future<Output = T>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    Ok(runtime.map_err(map_error_with_hint(|_: &io::Error| None))?.block_on(task))
+    Ok(runtime.map_err(without_hint)?.block_on(task))
 }
 
 fn run_scripts(config: &Path) -> Result<(), Failure> {
     let _log_guard = init_stderr_log();
     // SIGTERM must drop the tasks, which kills health check scripts and keeps the pipes of notify scripts open.
     block_on(async {
-        let mut terminate =
-            signal(SignalKind::terminate()).map_err(map_error_with_hint(|_: &io::Error| None))?;
+        let mut terminate = signal(SignalKind::terminate()).map_err(without_hint)?;
         tokio::select! {
-            served = scripts::serve(config) => served.map_err(map_error_with_hint(|_| None)),
+            served = scripts::serve(config) => served.map_err(without_hint),
             _ = terminate.recv() => Ok(()),
         }
     })?
 }
 
 fn send_to_agent(path: &Path, request: UnitRequest) -> Result<(), Failure> {
-    let config = Config::load(path).map_err(map_error_with_hint(config::ConfigError::hint))?;
+    let config = load_config(path)?;
     block_on(request.send(&config.run_dir))?.map_err(|error| Failure { error, hint: None })
 }
 
@@ -117,13 +124,11 @@ fn check_config(path: &Path, reload_from: Option<&Path>) -> Result<(), Failure> 
     Config::load_with_placeholders(path).map_err(map_error_with_hint(config::ConfigError::hint))?;
     // Until `init` or `join`, the file may lack the keys that they add.
     if !path.exists() || check_in_fleet(path, false).is_ok() {
-        Config::load(path).map_err(map_error_with_hint(config::ConfigError::hint))?;
+        load_config(path)?;
     }
     check_scripts(path)?;
     if let Some(old_path) = reload_from {
-        let load =
-            |path| Config::load(path).map_err(map_error_with_hint(config::ConfigError::hint));
-        let keys = keys_needing_restart(&load(old_path)?, &load(path)?);
+        let keys = keys_needing_restart(&load_config(old_path)?, &load_config(path)?);
         if !keys.is_empty() {
             return Err(Failure {
                 error: format!("a change of {} needs a restart", keys.join(", ")),
@@ -162,18 +167,15 @@ fn check_in_fleet(config: &Path, or_joining: bool) -> Result<(), Failure> {
 /// Runs `doctor` and prints the findings as JSON. Sets up no logging, because all problems appear in the findings.
 fn run_doctor(config: &Path, options: &MachineOptions) -> Result<(), Failure> {
     lvsmesh_common::tls::install_crypto_provider();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map_err(map_error_with_hint(|_: &io::Error| None))?;
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(without_hint)?;
     let Examined { node, findings } = runtime.block_on(doctor::examine(config, options));
     let response = ExamineResponse {
         node,
         findings: findings.iter().map(Into::into).collect(),
         ..Default::default()
     };
-    let text = serde_json::to_string(&response)
-        .map_err(map_error_with_hint(|_: &serde_json::Error| None))?;
+    let text = serde_json::to_string(&response).map_err(without_hint)?;
     // Ignore a closed pipe.
     drop(io::stdout().write_all(text.as_bytes()));
     Ok(())
@@ -216,8 +218,7 @@ fn run_in_runtime(mut command: Command) -> Result<(), Failure> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         runtime.worker_threads(cores.min(MAX_REALTIME_WORKERS));
     }
-    let runtime =
-        runtime.enable_all().build().map_err(map_error_with_hint(|_: &io::Error| None))?;
+    let runtime = runtime.enable_all().build().map_err(without_hint)?;
     let files: Vec<PathBuf> = config
         .tls
         .iter()
@@ -236,7 +237,7 @@ fn run_in_runtime(mut command: Command) -> Result<(), Failure> {
             None => (None, BoxMakeWriter::new(io::stderr)),
         };
         let telemetry = Telemetry::start_in_fleet(&config.telemetry, fleet, &config.name, writer);
-        let telemetry = telemetry.map_err(map_error_with_hint(|_| None))?;
+        let telemetry = telemetry.map_err(without_hint)?;
         let outcome = execute(command, &mut machine, edit, insecure, &telemetry).await;
         telemetry.shut_down().await;
         outcome
@@ -297,11 +298,7 @@ fn load_machine(command: &Command, path: &Path) -> Result<Machine, Failure> {
         | Command::HandOver { .. }
         | Command::CheckScripts { .. }
         | Command::Scripts { .. }
-        | Command::Guard { .. } => {
-            let config =
-                Config::load(path).map_err(map_error_with_hint(config::ConfigError::hint))?;
-            return Ok(Machine::from(config));
-        }
+        | Command::Guard { .. } => return load_config(path).map(Machine::from),
     };
     Machine::load(path, options, join_address).map_err(map_error_with_hint(MachineError::hint))
 }
