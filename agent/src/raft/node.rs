@@ -349,14 +349,8 @@ impl<S: LogStore> Node<S> {
             self.status_key = None;
         }
         self.step_down_if_transfer_ended();
-        let overdue: Vec<u64> = self
-            .snapshot_deadlines
-            .iter()
-            .filter(|(_, deadline)| **deadline <= self.ticks)
-            .map(|(id, _)| *id)
-            .collect();
-        for id in overdue {
-            self.snapshot_deadlines.remove(&id);
+        let now = self.ticks;
+        for (id, _) in self.snapshot_deadlines.extract_if(.., |_, deadline| *deadline <= now) {
             self.raw.report_snapshot(id, SnapshotStatus::Failure);
         }
     }

@@ -34,11 +34,7 @@ impl PendingProposals {
         kind: ProposalKind,
     ) -> (Option<u64>, Vec<u64>) {
         let mut lost = Vec::new();
-        while let Some(proposal) = self.0.front().copied() {
-            if proposal.index > index {
-                break;
-            }
-            self.0.pop_front();
+        while let Some(proposal) = self.0.pop_front_if(|it| it.index <= index) {
             if proposal.index == index && proposal.term == term && proposal.kind == kind {
                 return (Some(proposal.request), lost);
             }
@@ -57,11 +53,7 @@ impl PendingProposals {
     /// a term.
     pub(super) fn take_overwritten(&mut self, log_contains: impl Fn(u64, u64) -> bool) -> Vec<u64> {
         let mut lost = Vec::new();
-        while let Some(proposal) = self.0.back().copied() {
-            if log_contains(proposal.index, proposal.term) {
-                break;
-            }
-            self.0.pop_back();
+        while let Some(proposal) = self.0.pop_back_if(|it| !log_contains(it.index, it.term)) {
             lost.push(proposal.request);
         }
         lost.reverse();
