@@ -373,33 +373,24 @@ fn read_metadata(db: &Database, path: &Path) -> Result<LogMetadata, StoreError> 
         })
     };
     let missing = |name: &'static [u8]| damaged(format!("`{}` is missing", name.escape_ascii()));
+    let read_required = |name: &'static [u8]| -> Result<Vec<u8>, StoreError> {
+        read_meta_value(name)?.ok_or_else(|| missing(name))
+    };
 
     let Some(id) = read_meta_value(ID_KEY)? else { return Ok(LogMetadata::default()) };
-    let format =
-        parse_u64(FORMAT_KEY, &read_meta_value(FORMAT_KEY)?.ok_or_else(|| missing(FORMAT_KEY))?)?;
+    let format = parse_u64(FORMAT_KEY, &read_required(FORMAT_KEY)?)?;
     if !(FORMAT_V1..=FORMAT_V2).contains(&format) {
         return Err(damaged(format!(
             "it has format version {format}; this agent supports up to {FORMAT_V2}"
         )));
     }
-    let truncated = read_meta_value(TRUNCATED_KEY)?.ok_or_else(|| missing(TRUNCATED_KEY))?;
+    let truncated = read_required(TRUNCATED_KEY)?;
     let (index, term) = truncated.split_at_checked(8).ok_or_else(|| missing(TRUNCATED_KEY))?;
     let mut metadata = LogMetadata {
         id: Some(NodeId(parse_u64(ID_KEY, &id)?)),
-        hard_state: decode::<HardState>(
-            path,
-            "hard_state",
-            &read_meta_value(HARD_STATE_KEY)?.ok_or_else(|| missing(HARD_STATE_KEY))?,
-        )?,
-        conf_state: decode::<ConfState>(
-            path,
-            "conf_state",
-            &read_meta_value(CONF_STATE_KEY)?.ok_or_else(|| missing(CONF_STATE_KEY))?,
-        )?,
-        applied: parse_u64(
-            APPLIED_KEY,
-            &read_meta_value(APPLIED_KEY)?.ok_or_else(|| missing(APPLIED_KEY))?,
-        )?,
+        hard_state: decode::<HardState>(path, "hard_state", &read_required(HARD_STATE_KEY)?)?,
+        conf_state: decode::<ConfState>(path, "conf_state", &read_required(CONF_STATE_KEY)?)?,
+        applied: parse_u64(APPLIED_KEY, &read_required(APPLIED_KEY)?)?,
         truncated: (parse_u64(TRUNCATED_KEY, index)?, parse_u64(TRUNCATED_KEY, term)?),
         ..LogMetadata::default()
     };
