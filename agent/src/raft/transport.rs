@@ -271,23 +271,13 @@ impl PeerStream {
         loop {
             tokio::select! {
                 biased;
-                ended = &mut call => {
-                    return Some(match ended {
-                        Ok(_) => "closed by the peer".to_owned(),
-                        Err(status) => self.handle_stream_error(&status),
-                    });
-                }
+                ended = &mut call => return Some(self.handle_stream_end(ended)),
                 // Cancel safe: an unused permit is released, and `batch` is awaited separately.
                 permit = batches.reserve() => {
                     let Ok(permit) = permit else { return Some("connection lost".to_owned()) };
                     let batch = tokio::select! {
                         biased;
-                        ended = &mut call => {
-                            return Some(match ended {
-                                Ok(_) => "closed by the peer".to_owned(),
-                                Err(status) => self.handle_stream_error(&status),
-                            });
-                        }
+                        ended = &mut call => return Some(self.handle_stream_end(ended)),
                         // Cancel safe: only the first message is awaited.
                         batch = next_batch(&mut self.queue) => batch?,
                     };
@@ -298,8 +288,9 @@ impl PeerStream {
     }
 
     /// Returns the peer's reason for ending the stream, and reports a membership rejection to the Raft handle.
-    fn handle_stream_error(&self, status: &Status) -> String {
-        if reason(status) == Some(NO_MEMBER) {
+    fn handle_stream_end<T>(&self, ended: Result<T, Status>) -> String {
+        let Err(status) = ended else { return "closed by the peer".to_owned() };
+        if reason(&status) == Some(NO_MEMBER) {
             self.raft.report_membership_rejected();
         }
         status.message().to_owned()
