@@ -68,7 +68,6 @@ impl RaftHandle {
         write_monitor: Arc<WriteMonitor>,
         event_logger: EventLogger,
     ) -> Self {
-        let peer_reported_addresses = Arc::new(watch::Sender::default());
         Self {
             state,
             status,
@@ -79,7 +78,7 @@ impl RaftHandle {
             write_monitor,
             membership_rejected: Arc::default(),
             stopping: Arc::default(),
-            peer_reported_addresses,
+            peer_reported_addresses: Arc::default(),
         }
     }
 

@@ -65,15 +65,8 @@ impl<S: LogStore> Node<S> {
             return Ok(None);
         }
         let change_type = ConfChangeType::AddNode.into();
-        if self
-            .raw
-            .apply_conf_change(&ConfChange {
-                change_type,
-                node_id: self.id.0,
-                ..ConfChange::default()
-            })
-            .is_err()
-        {
+        let promotion = ConfChange { change_type, node_id: self.id.0, ..ConfChange::default() };
+        if self.raw.apply_conf_change(&promotion).is_err() {
             return Ok(None);
         }
         let term = self.raw.raft.term + FORCED_TERM_INCREMENT;
