@@ -85,9 +85,8 @@ impl EtcdClient {
     /// Moves on to a member that can serve a linearizable read, unless the current one can.
     pub(crate) async fn select_member(&mut self) -> Result<(), ClientError> {
         let [key, _] = prefix_range(&self.source.prefix);
-        self.request::<Range>("kv/range", &json!({ "key": key, "count_only": true }))
-            .await
-            .map(drop)
+        let body = json!({ "key": key, "count_only": true });
+        self.request::<Range>("kv/range", &body).await.map(drop)
     }
 
     /// Posts JSON to each member in turn until one succeeds, starting with the member that responded last.
@@ -123,10 +122,8 @@ impl EtcdClient {
             match response {
                 Ok(response) => return Ok(response),
                 Err(reason) => {
-                    failures.insert(
-                        self.endpoint_index,
-                        (format!("etcd at {}", self.current_endpoint()), reason),
-                    );
+                    let server = format!("etcd at {}", self.current_endpoint());
+                    failures.insert(self.endpoint_index, (server, reason));
                     self.endpoint_index = (self.endpoint_index + 1) % self.source.endpoints.len();
                 }
             }

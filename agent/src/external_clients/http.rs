@@ -13,7 +13,7 @@ use reqwest::redirect::Policy;
 use reqwest::{Client, Response, Url};
 
 use super::error::ClientError;
-use super::http_exchange::{BodyLimit, HttpResponse, read_body};
+use super::http_exchange::{BodyLimit, HttpResponse, read_body_into};
 use super::secret_files::Secrets;
 use super::tls::{Tls, describe_tls_error};
 
@@ -77,11 +77,12 @@ impl Request {
     /// If the request fails. The error is one line and omits the URL.
     pub async fn fetch(self, limit: impl Into<BodyLimit>) -> Result<HttpResponse, ClientError> {
         let (head, body) = http::Response::from(self.send().await?).into_parts();
-        let (body, is_complete) = match limit.into() {
-            BodyLimit { bytes: 0, .. } => (Vec::new(), false),
-            limit => read_body(body, limit).await.map_err(root_cause_error)?,
+        let mut bytes = Vec::new();
+        let whole = match limit.into() {
+            BodyLimit { bytes: 0, .. } => false,
+            limit => read_body_into(&mut bytes, body, limit).await.map_err(root_cause_error)?,
         };
-        Ok(HttpResponse { status: head.status, headers: head.headers, body, whole: is_complete })
+        Ok(HttpResponse { status: head.status, headers: head.headers, body: bytes, whole })
     }
 
     /// Sends the request and streams the response as lines of at most `max_line_len` bytes.
@@ -113,10 +114,8 @@ impl Request {
                 return Err(ClientError::Redirect("from https to http".to_owned()));
             } else if next.origin() != url.origin() && !is_upgrade {
                 if self.body.is_some() {
-                    return Err(ClientError::Redirect(format!(
-                        "to another server, {}",
-                        next.origin().ascii_serialization()
-                    )));
+                    let origin = next.origin().ascii_serialization();
+                    return Err(ClientError::Redirect(format!("to another server, {origin}")));
                 }
                 (self.authorization, self.tls.identity) = (None, None);
             }
@@ -139,11 +138,8 @@ impl Request {
             client = client.no_proxy();
         }
         let method = self.body.as_ref().map_or(Method::GET, |(method, _)| method.clone());
-        let mut request = client
-            .build()
-            .map_err(root_cause_error)?
-            .request(method, url.clone())
-            .header(ACCEPT, JSON);
+        let client = client.build().map_err(root_cause_error)?;
+        let mut request = client.request(method, url.clone()).header(ACCEPT, JSON);
         if let Some((_, body)) = &self.body {
             request = request.header(CONTENT_TYPE, self.media_type).body(body.expose().to_owned());
         }

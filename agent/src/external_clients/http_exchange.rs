@@ -40,16 +40,11 @@ impl HttpResponse {
         if self.status != StatusCode::OK {
             let excerpt = String::from_utf8_lossy(&self.body);
             let excerpt = excerpt.lines().next().unwrap_or_default();
-            let excerpt: String = excerpt
-                .chars()
-                .filter(|it| !it.is_control())
-                .take(MAX_ERROR_DETAIL_CHARS)
-                .collect();
+            let printable = excerpt.chars().filter(|it| !it.is_control());
+            let excerpt: String = printable.take(MAX_ERROR_DETAIL_CHARS).collect();
             let colon = if excerpt.is_empty() { "" } else { ": " };
-            return Err(ClientError::Status {
-                status: self.status,
-                detail: format!("{colon}{excerpt}"),
-            });
+            let detail = format!("{colon}{excerpt}");
+            return Err(ClientError::Status { status: self.status, detail });
         }
         match self.whole {
             true => Ok(self.body),
@@ -139,17 +134,8 @@ async fn read_response<F: Future>(
     }
 }
 
-/// Reads a body up to `limit`. Returns the bytes and whether the body is complete.
-pub(crate) async fn read_body<B: Body<Data = Bytes> + Unpin>(
-    body: B,
-    limit: BodyLimit,
-) -> Result<(Vec<u8>, bool), B::Error> {
-    let mut bytes = Vec::new();
-    let is_complete = read_body_into(&mut bytes, body, limit).await?;
-    Ok((bytes, is_complete))
-}
-
-/// Like [`read_body`], but leaves what has arrived in `bytes` after an error.
+/// Reads a body up to `limit` into `bytes`, and returns whether it is complete. After an error, `bytes` has what has
+/// arrived.
 pub(crate) async fn read_body_into<B: Body<Data = Bytes> + Unpin>(
     bytes: &mut Vec<u8>,
     mut body: B,
