@@ -249,11 +249,7 @@ pub async fn run<K: Kernel>(
         latest.vips_attached.extend(answering);
         latest.vips_attached.sort_unstable();
         latest.vips_attached.dedup();
-        report.send_if_modified(|report| {
-            let changed = *report != latest;
-            *report = latest;
-            changed
-        });
+        report.send_if_modified(|report| std::mem::replace(report, latest) != *report);
         if depth >= ReadDepth::PartialTable || !observed {
             next_check_at = Instant::now() + runner.drift_check_interval();
         }

@@ -64,10 +64,8 @@ async fn watch_netlink(
         match events.next().await? {
             Event::Link(link) => update_links(links, |links| {
                 if links.get(&link.name).is_some_and(|old| old.mac != link.mac) {
-                    forward_event(
-                        address_events,
-                        Event::LinkMoved { interface: link.name.clone() },
-                    );
+                    let interface = link.name.clone();
+                    forward_event(address_events, Event::LinkMoved { interface });
                 }
                 // Remove a renamed link's entry under its old name.
                 links.retain(|_, other| other.index != link.index);

@@ -105,7 +105,6 @@ impl<K: Kernel> RoundRunner<K> {
         guard: Option<Guard>,
     ) -> Result<Self, OwnedError> {
         let owned = owner_record.load()?;
-        let (table_cache, report) = (TableCache::default(), NodeReport::default());
         Ok(Self {
             node_id,
             kernel,
@@ -113,7 +112,7 @@ impl<K: Kernel> RoundRunner<K> {
             guard,
             owned,
             found: FoundServices::default(),
-            table_cache,
+            table_cache: TableCache::default(),
             has_holder_only_services: false,
             planner: IncrementalPlanner::new(node_id),
             resting_weights: RestingWeights::default(),
@@ -122,7 +121,7 @@ impl<K: Kernel> RoundRunner<K> {
             ignores_table: false,
             pending_plan_change: Change::none(),
             last_round: None,
-            report,
+            report: NodeReport::default(),
             routed_tables: BTreeMap::new(),
         })
     }
@@ -389,17 +388,9 @@ impl<K: Kernel> RoundRunner<K> {
         scope: &Scope,
         depth: ReadDepth,
     ) -> Result<(Observed, Extent), String> {
-        let compared_services = match depth {
-            ReadDepth::CacheOnly | ReadDepth::SkipTable
-                if scope.ipvs && !self.table_cache.is_empty() =>
-            {
-                self.dirty_services()
-            }
-            ReadDepth::CacheOnly
-            | ReadDepth::SkipTable
-            | ReadDepth::PartialTable
-            | ReadDepth::FullTable => Extent::All,
-        };
+        let uses_cached_table =
+            depth <= ReadDepth::SkipTable && scope.ipvs && !self.table_cache.is_empty();
+        let compared_services = if uses_cached_table { self.dirty_services() } else { Extent::All };
         // Non-table state must be read if its plan changed or operations on it remain.
         let has_non_table_work = self
             .last_round
@@ -410,24 +401,16 @@ impl<K: Kernel> RoundRunner<K> {
         } else {
             depth
         };
-        let observed = self
-            .table_cache
-            .observe(&mut self.kernel, scope, depth)
-            .await
-            .map_err(|e| describe_error(&e))?;
-        Ok((observed, compared_services))
+        let observed = self.table_cache.observe(&mut self.kernel, scope, depth).await;
+        Ok((observed.map_err(|error| describe_error(&error))?, compared_services))
     }
 
     /// Returns the services that may differ from the plan, assuming no drift.
     fn dirty_services(&self) -> Extent {
+        let Some(last) = &self.last_round else { return Extent::All };
         let mut extent = self.pending_plan_change.services.clone();
-        match &self.last_round {
-            Some(last) => {
-                let remaining = last.remaining_actions.iter().filter_map(Action::service).copied();
-                extent.add(Extent::Only(remaining.collect()));
-            }
-            None => extent = Extent::All,
-        }
+        let remaining = last.remaining_actions.iter().filter_map(Action::service).copied();
+        extent.add(Extent::Only(remaining.collect()));
         extent
     }
 
@@ -486,11 +469,8 @@ impl<K: Kernel> RoundRunner<K> {
         report.items =
             plan.real_server.items().into_iter().map(|(key, item)| (key, fault(item))).collect();
         let is_empty = |key: &&ServiceKey| {
-            observed
-                .table
-                .as_ref()
-                .and_then(|table| table.get(*key))
-                .is_none_or(|it| it.destinations.is_empty())
+            let service = observed.table.as_ref().and_then(|table| table.get(*key));
+            service.is_none_or(|it| it.destinations.is_empty())
         };
         let unfinished = remaining_diff.ops.iter().filter_map(|op| op.action.service());
         report.refused = unfinished

@@ -150,11 +150,8 @@ impl Routing {
         };
         let vips: Vec<Vip> =
             document.held().filter(|vip| needs_setup(vip) && is_relevant(vip)).cloned().collect();
-        self.interfaces
-            .vips(&vips)
-            .into_iter()
-            .map(|vip| (vip.clone(), claimed.contains(&vip.name)))
-            .collect()
+        let local = self.interfaces.vips(&vips);
+        local.into_iter().map(|vip| (vip.clone(), claimed.contains(&vip.name))).collect()
     }
 
     async fn sync_devices_and_routes(

@@ -26,11 +26,8 @@ pub(crate) async fn teardown<K: Kernel>(
         owned.services.retain(|key| !owned.found.taken.contains(key));
         owned.found.services.append(&mut owned.found.taken);
     }
-    let scope = Scope::for_plan(
-        !owned.services.is_empty() || !owned.found.services.is_empty(),
-        &NodePlan::default(),
-        &owned,
-    );
+    let has_services = !owned.services.is_empty() || !owned.found.services.is_empty();
+    let scope = Scope::for_plan(has_services, &NodePlan::default(), &owned);
     let observed = kernel.observe(&scope).await?;
     let Plan { ops, record: before, settled, .. } = undo(&observed, &owned);
     for line in left_behind(&observed, &owned) {

@@ -84,14 +84,11 @@ impl<K: Kernel> RoundRunner<K> {
     /// Writes the weights that `mh` hashes with for drained real servers. Sends the actions together, because a server
     /// gets clients until its weight is 0 again.
     pub(super) async fn write_resting_weights(&mut self, actions: &[Action]) {
-        if !actions.is_empty()
-            && self
-                .kernel
-                .perform_all(&actions.iter().collect::<Vec<_>>())
-                .await
-                .iter()
-                .any(Result::is_err)
-        {
+        if actions.is_empty() {
+            return;
+        }
+        let outcomes = self.kernel.perform_all(&actions.iter().collect::<Vec<_>>()).await;
+        if outcomes.iter().any(Result::is_err) {
             self.resting_weights.forget();
             self.table_cache.invalidate();
         }
