@@ -207,10 +207,8 @@ impl Consul {
         let index = response.headers.get("x-consul-index");
         let index =
             index.and_then(|index| index.to_str().ok()?.parse().ok()).filter(|&index| index > 0);
-        let is_filtered = response
-            .headers
-            .get("x-consul-results-filtered-by-acls")
-            .is_some_and(|it| it == "true");
+        let filtered = response.headers.get("x-consul-results-filtered-by-acls");
+        let is_filtered = filtered.is_some_and(|it| it == "true");
         let body = response
             .into_success_body()
             .map_err(|error| with_url(ResponseError::Unsuccessful(error)))?;

@@ -269,12 +269,10 @@ async fn resolve_srv(session: &Session, answer: &Lookup) -> Result<Vec<RealServe
 
 /// Keeps the SRV records with the lowest priority number. The others are backups (RFC 2782), which a pool does not use.
 /// Drops the target `.`, which marks the service as unavailable.
-fn keep_preferred_records(services: Vec<SRV>) -> Vec<SRV> {
+fn keep_preferred_records(mut services: Vec<SRV>) -> Vec<SRV> {
     let lowest = services.iter().map(|service| service.priority).min();
+    services.retain(|service| Some(service.priority) == lowest && !service.target.is_root());
     services
-        .into_iter()
-        .filter(|service| Some(service.priority) == lowest && !service.target.is_root())
-        .collect()
 }
 
 /// Converts an SRV weight. Weight 0 becomes 1, because RFC 2782 gives it a small share and IPVS gives it none.

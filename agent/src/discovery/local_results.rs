@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, SourceStatus};
-use lvsmesh_core::model::{Member, PoolSource};
+use lvsmesh_core::model::{Member, Pool, PoolSource};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::time::sleep;
 
@@ -39,13 +39,8 @@ pub(super) async fn take_over(fleet: &FleetHandle) {
 }
 
 async fn adopt(fleet: &FleetHandle, is_source: impl Fn(&SelfResponse) -> bool) {
-    if fleet
-        .applied_state()
-        .document()
-        .pools
-        .iter()
-        .all(|it| matches!(it.source, PoolSource::Listed(_)))
-    {
+    let is_listed = |pool: &Pool| matches!(pool.source, PoolSource::Listed(_));
+    if fleet.applied_state().document().pools.iter().all(is_listed) {
         return;
     }
     let (responses, state) = (fleet.query_directors().await, fleet.serving.state());

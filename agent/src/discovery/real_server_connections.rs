@@ -169,18 +169,10 @@ async fn servers_in_use_on_other_directors(
     }
     let context = CallContext::for_node(&fleet.identity.name);
     let tables = others.values().map(async |member| {
-        let (mut control, request) = (
-            fleet.channels.control_client(*member),
-            v1::ListIpvsRequest { node: member.name.clone(), count_connections: false },
-        );
-        Some(
-            timeout(fleet.timeouts.answer, control.list_ipvs(context.request(request)))
-                .await
-                .ok()?
-                .ok()?
-                .into_inner()
-                .services,
-        )
+        let mut control = fleet.channels.control_client(*member);
+        let request = v1::ListIpvsRequest { node: member.name.clone(), count_connections: false };
+        let call = control.list_ipvs(context.request(request));
+        Some(timeout(fleet.timeouts.answer, call).await.ok()?.ok()?.into_inner().services)
     });
     let mut used = Vec::new();
     let tables = join_all(tables).await;

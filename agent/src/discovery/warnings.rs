@@ -10,7 +10,7 @@ use lvsmesh_proto::internal::v1::BridgingServer;
 use tokio::sync::watch;
 
 /// The warning lines of each pool for which this node has submitted a result. Cheap to clone.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct SourceWarnings(Arc<watch::Sender<BTreeMap<String, PoolReport>>>);
 
 #[derive(Debug, Default)]
@@ -18,12 +18,6 @@ struct PoolReport {
     warnings: Warnings,
     /// The real servers whose removal waits for their replacements.
     bridging: BTreeSet<SocketAddr>,
-}
-
-impl Default for SourceWarnings {
-    fn default() -> Self {
-        Self(Arc::new(watch::Sender::new(BTreeMap::new())))
-    }
 }
 
 impl SourceWarnings {
