@@ -228,9 +228,8 @@ impl Publisher {
     async fn publish(mut self, registry: impl Registry) {
         if self.mode == Mode::Deregister {
             drop(timeout(DEREGISTER_TIMEOUT, self.sync_with_retry(registry)).await);
-            self.context
-                .failures
-                .record_success(&secrets::registry_name(&self.publication.registry));
+            let registry_name = secrets::registry_name(&self.publication.registry);
+            self.context.failures.record_success(&registry_name);
         } else {
             self.sync_with_retry(registry).await;
         }

@@ -15,7 +15,7 @@ use serde_json::json;
 use super::registry_client::{ChangeOutcome, Registry};
 use crate::external_clients::consul as wire;
 use crate::external_clients::error::ClientError;
-use crate::external_clients::http_exchange::percent_encode;
+use crate::external_clients::http_exchange::{HttpResponse, percent_encode};
 use crate::external_clients::secret_files::Secrets;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,13 +52,16 @@ impl Consul {
         Self { api, url: url.trim_end_matches('/').to_owned(), tags: tags.clone(), ttl }
     }
 
+    async fn send_put(&self, path: &str, body: String) -> Result<HttpResponse, ClientError> {
+        self.api.request(path, Some((Method::PUT, body)), REQUEST_TIMEOUT).await
+    }
+
     async fn put(
         &self,
         path: &str,
         body: &serde_json::Value,
     ) -> Result<ChangeOutcome<ClientError>, ConsulError> {
-        let response =
-            self.api.request(path, Some((Method::PUT, body.to_string())), REQUEST_TIMEOUT).await?;
+        let response = self.send_put(path, body.to_string()).await?;
         Ok(match response.into_success_body() {
             Ok(_) => ChangeOutcome::Applied,
             Err(reason) => ChangeOutcome::Rejected(reason),
@@ -106,11 +109,8 @@ impl Consul {
         }
         // Registration keeps the status of existing checks, so update it explicitly.
         let body = json!({ "Status": status, "Output": output });
-        self.put(
-            &format!("/v1/agent/check/update/{}", percent_encode(&health_check_id(entry))),
-            &body,
-        )
-        .await
+        let path = format!("/v1/agent/check/update/{}", percent_encode(&health_check_id(entry)));
+        self.put(&path, &body).await
     }
 }
 
@@ -143,10 +143,7 @@ impl Registry for Consul {
         for entry in own_entries {
             let path =
                 format!("/v1/agent/check/pass/{}", percent_encode(&heartbeat_check_id(entry)));
-            let response = self
-                .api
-                .request(&path, Some((Method::PUT, String::new())), REQUEST_TIMEOUT)
-                .await?;
+            let response = self.send_put(&path, String::new()).await?;
             all_renewed &= response.status == StatusCode::OK;
         }
         Ok(all_renewed)
@@ -164,10 +161,7 @@ impl Registry for Consul {
         for entry in &change.gone {
             let path =
                 format!("/v1/agent/service/deregister/{}", percent_encode(&entry.to_string()));
-            let response = self
-                .api
-                .request(&path, Some((Method::PUT, String::new())), REQUEST_TIMEOUT)
-                .await?;
+            let response = self.send_put(&path, String::new()).await?;
             // Consul may already have deregistered the service.
             if response.status != StatusCode::NOT_FOUND
                 && let Err(reason) = response.into_success_body()

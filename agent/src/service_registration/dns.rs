@@ -145,12 +145,8 @@ impl Dns {
         if ![ResponseCode::NoError, ResponseCode::NXDomain].contains(&code) {
             return Err(self.server.error_with_server_name(RequestError::Lookup(code)));
         }
-        Ok(response
-            .answers
-            .iter()
-            .filter(|it| it.record_type() == record_type)
-            .map(|it| it.data.clone())
-            .collect())
+        let records = response.answers.iter().filter(|it| it.record_type() == record_type);
+        Ok(records.map(|it| it.data.clone()).collect())
     }
 
     /// Computes the records to delete and add. Deletions come first, because entries of one service may share records.
@@ -183,13 +179,11 @@ impl Dns {
                 true => self.lookup(record.name.clone(), record.record_type()).await?,
                 false => Vec::new(),
             };
-            if self.ownership_texts.contains(&preexisting_record_marker(record))
+            let marker = preexisting_record_marker(record);
+            if self.ownership_texts.contains(&marker)
                 || (!owned.contains(record) && existing.contains(&record.data))
             {
-                update.add.extend([
-                    record.clone(),
-                    self.ownership_record(preexisting_record_marker(record))?,
-                ]);
+                update.add.extend([record.clone(), self.ownership_record(marker)?]);
             } else if may_withdraw
                 && existing.iter().any(|data| desired.iter().all(|it| it.data != *data))
             {
@@ -198,13 +192,11 @@ impl Dns {
                 update.add.push(record.clone());
             }
         }
-        for (entries, records) in [
-            (change.gone.iter().collect::<Vec<_>>(), &mut update.delete),
-            (put_entries().collect(), &mut update.add),
-        ] {
-            for entry in entries {
-                records.push(self.ownership_record(entry.to_string())?);
-            }
+        for entry in &change.gone {
+            update.delete.push(self.ownership_record(entry.to_string())?);
+        }
+        for entry in put_entries() {
+            update.add.push(self.ownership_record(entry.to_string())?);
         }
         Ok(update)
     }
@@ -251,17 +243,9 @@ impl Registry for Dns {
     type Rejection = Rejection;
 
     async fn list_entries(&mut self) -> Result<BTreeSet<Entry>, DnsError> {
-        self.ownership_texts = self
-            .lookup(self.ownership_name()?, RecordType::TXT)
-            .await?
-            .iter()
-            .filter_map(txt_text)
-            .collect();
-        Ok(self
-            .ownership_texts
-            .iter()
-            .filter_map(|ownership_text| ownership_text.parse().ok())
-            .collect())
+        let records = self.lookup(self.ownership_name()?, RecordType::TXT).await?;
+        self.ownership_texts = records.iter().filter_map(txt_text).collect();
+        Ok(self.ownership_texts.iter().filter_map(|text| text.parse().ok()).collect())
     }
 
     async fn renew(&mut self, _: &BTreeSet<Entry>) -> Result<bool, DnsError> {
@@ -283,11 +267,9 @@ impl Registry for Dns {
         let update = self.plan_update(change).await?;
         let response = self.server.request(self.build_update_message(change, &update)?).await?;
         if response.response_code == ResponseCode::NoError {
-            update
-                .delete
-                .iter()
-                .filter_map(|it| txt_text(&it.data))
-                .for_each(|ownership_text| _ = self.ownership_texts.remove(&ownership_text));
+            for text in update.delete.iter().filter_map(|it| txt_text(&it.data)) {
+                self.ownership_texts.remove(&text);
+            }
             self.ownership_texts.extend(update.add.iter().filter_map(|it| txt_text(&it.data)));
             entries().for_each(|entry| _ = self.down_services.remove(&entry.service));
             let down = change.put.iter().filter(|(_, health)| *health == Health::Critical);
