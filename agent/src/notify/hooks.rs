@@ -181,12 +181,9 @@ impl Notifier {
                 && !muted.is_incomplete
                 && let Some(change) = backlog
                     .get_or_insert_with(|| {
-                        real_servers
-                            .pending_changes(
-                                self.hooks
-                                    .read_director_state(kernel_target::real_server_availability),
-                            )
-                            .into_iter()
+                        let current =
+                            self.hooks.read_director_state(kernel_target::real_server_availability);
+                        real_servers.pending_changes(current).into_iter()
                     })
                     .find(|change| !muted.keys.contains(&change.service))
             {
@@ -269,12 +266,8 @@ impl Notifier {
         }
         match (&self.subscriber.way, &mut self.fifo) {
             (Sink::Command(command), _) if !command.is_empty() => {
-                record_result(
-                    &self.hooks,
-                    "notify.command",
-                    &arguments,
-                    run_command(command, &arguments, deadline).await,
-                );
+                let result = run_command(command, &arguments, deadline).await;
+                record_result(&self.hooks, "notify.command", &arguments, result);
             }
             (Sink::Fifo(_), Some((_, Some(fifo)))) => fifo.write(&arguments),
             (Sink::Scripts(scripts, _), _) => {
@@ -285,12 +278,8 @@ impl Notifier {
                     let runner = Runner::in_run_dir(&config.run_dir);
                     script.on.contains(&state).then_some(async move {
                         if let Some(result) = runner.run_notify_script(&name, &state, 0).await {
-                            record_result(
-                                &hooks,
-                                &format!("notify.script.{name}"),
-                                &arguments,
-                                result,
-                            );
+                            let key = format!("notify.script.{name}");
+                            record_result(&hooks, &key, &arguments, result);
                         }
                     })
                 });

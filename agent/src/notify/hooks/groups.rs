@@ -124,27 +124,18 @@ impl GroupScriptDriver {
             for action in group.state_machine.step(raw_now(), observation) {
                 match action {
                     Action::Kill(run_id) => {
-                        group
-                            .abort_handles_by_run_id
-                            .remove(&run_id)
-                            .iter()
-                            .for_each(AbortHandle::abort);
+                        if let Some(run) = group.abort_handles_by_run_id.remove(&run_id) {
+                            run.abort();
+                        }
                     }
                     Action::Start(run_id, script, group_state) => {
                         let priority = self.hooks.effective_priority(&group.set);
-                        let (name, result) = (
-                            name.clone(),
-                            run_script(
-                                self.hooks.clone(),
-                                script,
-                                group_state,
-                                priority.unwrap_or(group.vrrp_priority),
-                            ),
-                        );
-                        group.abort_handles_by_run_id.insert(
-                            run_id,
-                            self.running_scripts.spawn(async move { (name, run_id, result.await) }),
-                        );
+                        let priority = priority.unwrap_or(group.vrrp_priority);
+                        let run = run_script(self.hooks.clone(), script, group_state, priority);
+                        let name = name.clone();
+                        let task =
+                            self.running_scripts.spawn(async move { (name, run_id, run.await) });
+                        group.abort_handles_by_run_id.insert(run_id, task);
                     }
                 }
             }
@@ -166,12 +157,10 @@ impl GroupScriptDriver {
                     self.groups.get(group).and_then(|it| it.state_machine.scripts().get(name));
                 let (key, state) =
                     (format!("notify.script.{name}"), state.cloned().unwrap_or_default());
-                results.current_failures.extend(
-                    state
-                        .failure
-                        .clone()
-                        .map(|reason| ((key.clone(), GROUP_SCRIPT_SUBJECT.to_owned()), reason)),
-                );
+                if let Some(reason) = state.failure.clone() {
+                    let subject = GROUP_SCRIPT_SUBJECT.to_owned();
+                    results.current_failures.insert((key.clone(), subject), reason);
+                }
                 let set =
                     self.groups.get(group).filter(|_| has_named_sets).map(|it| it.set.clone());
                 penalties.extend(state.penalty.map(|(reason, _)| (key.clone(), (reason, set))));
@@ -198,12 +187,10 @@ impl GroupScriptDriver {
 fn triggers_by_group(config: &Config) -> BTreeMap<&str, BTreeMap<String, Trigger>> {
     let trigger = |script: &NotifyScript| match script.ensure {
         Some(ensure) => Trigger::Ensure(ensure.interval),
-        None => Trigger::States(
-            NotifyState::ALL
-                .into_iter()
-                .filter(|it| script.on.iter().any(|on| on == it.name()))
-                .collect(),
-        ),
+        None => {
+            let is_listed = |state: &NotifyState| script.on.iter().any(|on| on == state.name());
+            Trigger::States(NotifyState::ALL.into_iter().filter(is_listed).collect())
+        }
     };
     let mut by_group: BTreeMap<&str, BTreeMap<String, Trigger>> = BTreeMap::new();
     for (name, script) in &config.notify_scripts {
@@ -224,12 +211,8 @@ async fn run_script(
     let ensure = config.notify_scripts.get(&script).and_then(|it| it.ensure);
     let time_limit = ensure.map_or(Duration::MAX, |it| it.timeout);
     let runner = Runner::in_run_dir(&config.run_dir);
-    let result = match timeout(
-        time_limit,
-        runner.run_notify_script(&script, state.name(), priority),
-    )
-    .await
-    {
+    let run = runner.run_notify_script(&script, state.name(), priority);
+    let result = match timeout(time_limit, run).await {
         Ok(Some(result)) => result,
         // An `ensure` script is retried until it succeeds, which clears this error.
         Ok(None) if ensure.is_some() => Err("the script runner stopped before it ended".to_owned()),

@@ -63,14 +63,9 @@ impl Inputs {
     pub(super) async fn wait_for_initial_eligibility(&mut self) {
         drop(self.tracked_items.wait_for(|it| !it.common().has_pending_mandatory_item()).await);
         if self.tracked_items.borrow().common().fault().is_none() {
-            drop(
-                timeout(
-                    STARTUP_TIMEOUT,
-                    self.node_report
-                        .wait_for(|it| it.ineligible.is_none() || !it.excluded_sets.is_empty()),
-                )
-                .await,
-            );
+            let is_decided =
+                |it: &NodeReport| it.ineligible.is_none() || !it.excluded_sets.is_empty();
+            drop(timeout(STARTUP_TIMEOUT, self.node_report.wait_for(is_decided)).await);
         }
     }
 
@@ -149,13 +144,8 @@ impl Inputs {
 
     /// Waits until a stopping agent has removed its routes.
     pub(super) async fn wait_for_routes_removed(&mut self) {
-        drop(
-            timeout(
-                Duration::from_millis(500),
-                self.groups_with_routes.wait_for(BTreeSet::is_empty),
-            )
-            .await,
-        );
+        let removed = self.groups_with_routes.wait_for(BTreeSet::is_empty);
+        drop(timeout(Duration::from_millis(500), removed).await);
     }
 }
 

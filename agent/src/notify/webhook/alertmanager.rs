@@ -88,11 +88,8 @@ pub(super) fn events_to_alerts(fleet: &str, events: &[Event], now_ms: u64) -> Ve
             }
             let mut alert =
                 json!({ "labels": labels, "annotations": { "summary": event.to_string() } });
-            let timestamp = json!(text::time(if event.unix_ms == 0 {
-                now_ms
-            } else {
-                event.unix_ms.min(now_ms)
-            }));
+            let at_ms = if event.unix_ms == 0 { now_ms } else { event.unix_ms.min(now_ms) };
+            let timestamp = json!(text::time(at_ms));
             match effect {
                 AlertEffect::Fires => {
                     (alert["startsAt"], alert["endsAt"]) =

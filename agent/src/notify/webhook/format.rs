@@ -33,16 +33,9 @@ pub(super) fn format_body(format: WebhookFormat, message: &Message, size: Messag
         WebhookFormat::Json => {
             let mut body = json!({ "id": message.id, "fleet": message.fleet, "subject": subject });
             if size == MessageSize::Whole {
-                (body["text"], body["events"]) = (
-                    json!(full_text),
-                    json!(
-                        message
-                            .events
-                            .iter()
-                            .map(|it| v1::Event::from(it).timed())
-                            .collect::<Vec<_>>()
-                    ),
-                );
+                let events = message.events.iter().map(|it| v1::Event::from(it).timed());
+                body["text"] = json!(full_text);
+                body["events"] = json!(events.collect::<Vec<_>>());
             } else {
                 (body["text"], body["events"], body["truncated"]) =
                     (json!(text), json!([]), json!(true));
