@@ -28,7 +28,6 @@ use self::probes::ProbeOutcome;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local::local_service_health::{Observer, ProbeTemplates};
 use crate::fleet::reports::node_status::{format_listen_address, successful_responses};
-use crate::reconcile::tenures::Tenures;
 
 /// Number of ticks between queries of the real servers' agents.
 const AGENT_POLL_TICKS: u64 = 3;
@@ -63,10 +62,8 @@ impl MonitorState {
         let Listen::Port { protocol, port } = listener.service.listen else { return false };
         let missing = server.node.as_ref().and_then(|node| self.missing_listeners.get(node));
         missing.is_some_and(|it| {
-            it.contains(&format_listen_address(&ListenAddress {
-                protocol,
-                at: listener.arrival(server, port),
-            }))
+            let address = ListenAddress { protocol, at: listener.arrival(server, port) };
+            it.contains(&format_listen_address(&address))
         })
     }
 
@@ -75,10 +72,8 @@ impl MonitorState {
         let fault = |(index, it): (usize, &Listener)| {
             let fault =
                 self.monitor.fault(now, index, |server| self.lacks_listening_socket(it, server))?;
-            Some((
-                it.service.name.clone(),
-                Fault { message: format!("via {director}, {}", fault.message), ..fault },
-            ))
+            let message = format!("via {director}, {}", fault.message);
+            Some((it.service.name.clone(), Fault { message, ..fault }))
         };
         Fault::by_service(listeners.filter_map(fault))
     }
@@ -98,12 +93,8 @@ impl DataPath {
             let tick_at = ticks.tick().await;
             let mut monitor_state = self.monitor_state.lock().await;
             self.update_listeners(&mut monitor_state);
-            if monitor_state
-                .monitor
-                .listeners()
-                .iter()
-                .any(|it| it.service.probe || it.service.passive_check)
-            {
+            let is_checked = |it: &Listener| it.service.probe || it.service.passive_check;
+            if monitor_state.monitor.listeners().iter().any(is_checked) {
                 if tick.is_multiple_of(AGENT_POLL_TICKS) {
                     self.poll_missing_listeners(&mut monitor_state).await;
                 }
@@ -121,14 +112,9 @@ impl DataPath {
     /// director are not, because probes would keep it from becoming idle.
     fn forwarded_groups(&self, state: &State) -> BTreeMap<String, bool> {
         let drained = state.routes().drains.contains_key(&self.fleet.identity.name);
-        let mut groups: BTreeMap<String, bool> = self
-            .fleet
-            .lease
-            .outlook
-            .borrow()
-            .claimed_groups()
-            .map(|group| (group.clone(), true))
-            .collect();
+        let outlook = &self.fleet.lease.outlook;
+        let mut groups: BTreeMap<String, bool> =
+            outlook.borrow().claimed_groups().map(|group| (group.clone(), true)).collect();
         for (name, group) in &self.observer.routes.borrow().routes_by_group {
             if group.report.route.best() != Announcement::Withdrawn {
                 groups.insert(name.clone(), !drained);
@@ -156,24 +142,18 @@ impl DataPath {
     /// Collects missing listening sockets from the real servers' agents, on the leader and on each set's holder.
     async fn poll_missing_listeners(&self, monitor_state: &mut MonitorState) {
         monitor_state.missing_listeners.clear();
-        let has_agents = monitor_state
-            .monitor
-            .listeners()
-            .iter()
-            .flat_map(|it| &it.servers)
-            .any(|it| it.node.is_some());
-        let holds_any_set = !Tenures::read(&self.fleet.lease).holdings().sets.is_empty();
+        let has_agent = |it: &Listener| it.servers.iter().any(|server| server.node.is_some());
+        let has_agents = monitor_state.monitor.listeners().iter().any(has_agent);
+        let holds_any_set = !self.fleet.held_sets().is_empty();
         if has_agents && (holds_any_set || self.fleet.serving.is_leader_or_holder()) {
             let (statuses, state) =
                 (self.fleet.collect_statuses().await, self.fleet.applied_state());
             for (id, status) in
                 successful_responses(&statuses).filter(|(_, it)| !it.unheard.is_empty())
             {
-                monitor_state.missing_listeners.extend(
-                    state
-                        .member(id)
-                        .map(|it| (it.name.clone(), status.unheard.iter().cloned().collect())),
-                );
+                let Some(member) = state.member(id) else { continue };
+                let unheard = status.unheard.iter().cloned().collect();
+                monitor_state.missing_listeners.insert(member.name.clone(), unheard);
             }
         }
     }

@@ -35,12 +35,8 @@ impl DataPath {
     ) -> Result<Vec<v1::ProbedPath>, String> {
         let mut monitor_state = self.monitor_state.lock().await;
         self.update_listeners(&mut monitor_state);
-        let matching = monitor_state
-            .monitor
-            .listeners()
-            .iter()
-            .enumerate()
-            .filter(|(_, it)| it.service.name == request.service);
+        let indexed = monitor_state.monitor.listeners().iter().enumerate();
+        let matching = indexed.filter(|(_, it)| it.service.name == request.service);
         let listeners: Vec<(usize, Listener)> =
             matching.map(|(index, it)| (index, it.clone())).collect();
         let (mut paths, mut pairs, mut due) = (Vec::new(), Vec::new(), Vec::new());

@@ -142,27 +142,18 @@ impl DataPath {
         let routers =
             [self.observer.routes.borrow().bgp_neighbors(), prober.addresses.clone()].concat();
         let find_link = move || {
-            look_up(
-                &interface_name
-                    .or_else(|| Some(routers.into_iter().find_map(next_hop)?.interface))?,
-            )
-            .ok()
+            let towards_router = || Some(routers.into_iter().find_map(next_hop)?.interface);
+            look_up(&interface_name.or_else(towards_router)?).ok()
         };
         let link = spawn_blocking(find_link).await.ok()??;
         let address = subnet_addresses(&link.addresses).next()?.to_string();
-        let (request, mut peer) = (
-            SendSynsRequest { address, mac: link.mac?.into(), targets },
-            self.fleet.channels.peer_client(prober),
-        );
-        let response = timeout(SYN_TIMEOUT + self.fleet.timeouts.answer, peer.send_syns(request))
-            .await
-            .ok()?
-            .ok()?;
+        let request = SendSynsRequest { address, mac: link.mac?.into(), targets };
+        let mut peer = self.fleet.channels.peer_client(prober);
+        let time_limit = SYN_TIMEOUT + self.fleet.timeouts.answer;
+        let response = timeout(time_limit, peer.send_syns(request)).await.ok()?.ok()?;
         let decode_result = |it: &SynResult| {
-            Some((
-                it.source.parse().ok()?,
-                REPLY_CODES.iter().find(|(number, _)| *number == it.reply)?.1,
-            ))
+            let (_, reply) = REPLY_CODES.iter().find(|(number, _)| *number == it.reply)?;
+            Some((it.source.parse().ok()?, *reply))
         };
         response.into_inner().results.iter().map(decode_result).collect()
     }
@@ -186,19 +177,11 @@ impl DataPath {
             sent.inspect_err(|error| tracing::debug!(%error, "cannot probe another director")).ok()
         };
         let encode_result = |(source, reply): (SocketAddr, Reply)| {
-            Some(SynResult {
-                source: source.to_string(),
-                reply: REPLY_CODES.iter().find(|(_, it)| *it == reply)?.0,
-            })
+            let (number, _) = REPLY_CODES.iter().find(|(_, it)| *it == reply)?;
+            Some(SynResult { source: source.to_string(), reply: *number })
         };
-        Some(SendSynsResponse {
-            results: spawn_blocking(send)
-                .await
-                .ok()??
-                .into_iter()
-                .filter_map(encode_result)
-                .collect(),
-        })
+        let replies = spawn_blocking(send).await.ok()??;
+        Some(SendSynsResponse { results: replies.into_iter().filter_map(encode_result).collect() })
     }
 }
 

@@ -132,11 +132,12 @@ impl RouteController<'_> {
         round: &RoutedRound,
         idle: &BTreeSet<String>,
     ) -> BTreeMap<String, Decision> {
-        let (fleet, state, now) = (&self.shared.handles.fleet, &round.state, raw_now());
+        let handles = &self.shared.handles;
+        let (fleet, state, now) = (&handles.fleet, &round.state, raw_now());
         let (identity, freshness) = (&fleet.identity, *self.shared.kernel_freshness.borrow());
         let removed = fleet.membership.non_member().is_some()
             || fleet.applied_state().member(identity.id).is_none();
-        let tracked = self.shared.handles.tracked_items.borrow().common();
+        let tracked = handles.tracked_items.borrow().common();
         let excluded = removed
             .then(|| "it is no longer a fleet member".to_owned())
             .or_else(|| tracked.ineligible_reason());
@@ -154,7 +155,7 @@ impl RouteController<'_> {
             else {
                 continue;
             };
-            let reach = self.shared.handles.probe_results.borrow().groups.get(&vip.name).cloned();
+            let reach = handles.probe_results.borrow().groups.get(&vip.name).cloned();
             let (cut_off, unprobed) = match &reach {
                 Some(Reach::Good) => (None, None),
                 Some(Reach::Pending(detail)) => (None, Some(detail.as_str())),
@@ -168,13 +169,7 @@ impl RouteController<'_> {
                 warm_up: vip.routed.warm_up(state.document().fleet.ipvs.sync.is_some()),
                 doubt: demotion_reason.as_deref(),
                 cut_off,
-                pool_failed: self
-                    .shared
-                    .handles
-                    .probe_results
-                    .borrow()
-                    .with_failed_pool
-                    .contains(&vip.name),
+                pool_failed: handles.probe_results.borrow().with_failed_pool.contains(&vip.name),
                 pending: pending.or(unprobed),
                 in_order: self.shared.order_confirmed_by_group.borrow().get(&vip.name)
                     == Some(&true),
@@ -239,11 +234,7 @@ impl RouteController<'_> {
         let exports = self.shared.exports.borrow().clone();
         let route = |(group, mut decision): (String, Decision)| {
             if let Some(reason) = self.assign_errors.get(&group) {
-                decision = Decision {
-                    reason: reason.clone(),
-                    addresses: BTreeSet::new(),
-                    ..Decision::default()
-                };
+                decision = Decision { reason: reason.clone(), ..Decision::default() };
             }
             let Decision { announcement, addresses: announced_addresses, mut reason, .. } =
                 decision;
@@ -265,11 +256,8 @@ impl RouteController<'_> {
         self.shared.handles.routes.send_if_modified(|published| {
             for (vip, OwnRoute { report, .. }) in &groups {
                 let state = report.route.effective();
-                if published
-                    .routes_by_group
-                    .get(vip)
-                    .is_none_or(|it| it.report.route.effective() != state)
-                {
+                let previous = published.routes_by_group.get(vip);
+                if previous.is_none_or(|it| it.report.route.effective() != state) {
                     tracing::info!(
                         vip,
                         reason = report.reason,
@@ -278,10 +266,7 @@ impl RouteController<'_> {
                     );
                 }
             }
-            published.routes_by_group != groups && {
-                published.routes_by_group = groups;
-                true
-            }
+            std::mem::replace(&mut published.routes_by_group, groups) != published.routes_by_group
         });
     }
 }

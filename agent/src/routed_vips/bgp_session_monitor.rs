@@ -78,10 +78,8 @@ async fn query_daemon(
         match daemon {
             RoutingDaemon::Bird(_) => bird::query_sessions(socket, addresses).await,
             RoutingDaemon::Frr(_) => {
-                send_if_changed(
-                    &shared.is_frr_10_or_later,
-                    frr::is_frr_10_or_later(&mut socket).await?,
-                );
+                let is_10_or_later = frr::is_frr_10_or_later(&mut socket).await?;
+                send_if_changed(&shared.is_frr_10_or_later, is_10_or_later);
                 frr::query_sessions(&mut socket, addresses).await
             }
         }

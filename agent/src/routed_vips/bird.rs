@@ -32,11 +32,8 @@ pub(super) async fn query_sessions(
         parse_sessions(&protocols, &run_command(&mut socket, "show bfd sessions").await?);
     for session in sessions.iter_mut().filter(|it| it.is_established()) {
         for address in addresses {
-            let routes = run_command(
-                &mut socket,
-                &format!("show route {} export '{}'", IpNet::from(*address), session.name),
-            )
-            .await?;
+            let command = format!("show route {} export '{}'", IpNet::from(*address), session.name);
+            let routes = run_command(&mut socket, &command).await?;
             if routes.iter().any(|(code, _)| code == ROUTE_CODE) {
                 session.exports.insert(*address);
             }
@@ -78,12 +75,9 @@ fn push_line(reply: &mut Reply, line: &str) -> bool {
 /// Parses the BGP sessions that have a neighbor. A protocol that only accepts dynamic neighbors has none.
 fn parse_sessions(protocols: &Reply, bfd: &Reply) -> Vec<Session> {
     let bfd = |neighbor: &str| {
-        let rows = bfd.iter().map(|(_, text)| text.split_whitespace().collect::<Vec<_>>());
-        let states = rows.filter(|row| row.first() == Some(&neighbor));
-        states
-            .map(|row| if row.get(2) == Some(&"Up") { Bfd::Up } else { Bfd::Down })
-            .next()
-            .unwrap_or_default()
+        let mut rows = bfd.iter().map(|(_, text)| text.split_whitespace().collect::<Vec<_>>());
+        let row = rows.find(|row| row.first() == Some(&neighbor));
+        row.map_or(Bfd::Off, |row| if row.get(2) == Some(&"Up") { Bfd::Up } else { Bfd::Down })
     };
     let (mut sessions, mut name, mut state) = (Vec::new(), "", "");
     for (code, text) in protocols {

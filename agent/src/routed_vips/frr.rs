@@ -55,11 +55,8 @@ pub(super) async fn query_sessions(
     let mut sessions: Vec<Session> = neighbors.into_iter().map(session).collect();
     for address in addresses {
         let family = if address.is_ipv6() { "ipv6" } else { "ipv4" };
-        let prefix: Prefix = query_json(
-            &mut socket,
-            &format!("show bgp {family} unicast {} json", IpNet::from(*address)),
-        )
-        .await?;
+        let command = format!("show bgp {family} unicast {} json", IpNet::from(*address));
+        let prefix: Prefix = query_json(&mut socket, &command).await?;
         let is_advertised_to = |name: &String| {
             prefix.paths.iter().chain([&prefix]).any(|it| it.advertised_to.contains_key(name))
         };
@@ -98,9 +95,7 @@ async fn query_json<T: DeserializeOwned>(
     command: &str,
 ) -> io::Result<T> {
     serde_json::from_slice(&run_command(socket, command).await?).map_err(|error| {
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("unexpected reply to `{command}`: {error}"),
-        )
+        let message = format!("unexpected reply to `{command}`: {error}");
+        io::Error::new(io::ErrorKind::InvalidData, message)
     })
 }

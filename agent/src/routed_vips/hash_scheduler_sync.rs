@@ -19,7 +19,8 @@ const PERIODIC_COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 /// Aligns each group's IPVS real server order with other directors: before it is ready, on change, and periodically.
 pub(super) async fn sync_real_server_order(shared: &RoutedContext) {
     let (mut compared_at, mut changed_groups) = (Instant::now(), BTreeSet::new());
-    let mut digests = shared.handles.hash_order.node_report.borrow().hashed.clone();
+    let read_digests = || shared.handles.hash_order.node_report.borrow().hashed.clone();
+    let mut digests = read_digests();
     loop {
         shared.wait_for_routed_group().await;
         sleep(POLL_INTERVAL).await;
@@ -40,10 +41,7 @@ pub(super) async fn sync_real_server_order(shared: &RoutedContext) {
             }
         }
         // Compare changed groups at the next poll, when the other directors have made the same change.
-        let previous_digests = std::mem::replace(
-            &mut digests,
-            shared.handles.hash_order.node_report.borrow().hashed.clone(),
-        );
+        let previous_digests = std::mem::replace(&mut digests, read_digests());
         let rounds = shared.handles.reconciler_rounds.borrow();
         let tables = rounds.iter().flat_map(|round| &round.tables);
         changed_groups = tables
@@ -82,10 +80,8 @@ async fn compare_order_with(
 ) -> Option<Comparison> {
     let handles = &shared.handles;
     if director.id == handles.fleet.identity.id {
-        return Some(Comparison {
-            rank: handles.routes.borrow().order_rank(vip),
-            reinsertions: BTreeMap::new(),
-        });
+        let rank = handles.routes.borrow().order_rank(vip);
+        return Some(Comparison { rank, reinsertions: BTreeMap::new() });
     }
     let outcome = compare_routed_order(&handles.hash_order, director, vip).await;
     outcome.unwrap_or_else(|fault| {

@@ -44,14 +44,9 @@ pub(super) struct RoutedContext {
 
 impl RoutedContext {
     pub(super) async fn wait_for_routed_group(&self) {
+        let mut routes = self.handles.routes.subscribe();
         // The sender lives as long as `self`.
-        drop(
-            self.handles
-                .routes
-                .subscribe()
-                .wait_for(|routes| !routes.routes_by_group.is_empty())
-                .await,
-        );
+        drop(routes.wait_for(|routes| !routes.routes_by_group.is_empty()).await);
     }
 
     /// Waits until `project` of the routes differs from `current`, for at most `max_wait`.
@@ -66,11 +61,7 @@ impl RoutedContext {
     }
 
     pub(super) fn groups_awaiting_order_check(&self) -> BTreeSet<String> {
-        self.order_confirmed_by_group
-            .borrow()
-            .iter()
-            .filter(|(_, done)| !**done)
-            .map(|(group, _)| group.clone())
-            .collect()
+        let confirmed = self.order_confirmed_by_group.borrow();
+        confirmed.iter().filter(|(_, done)| !**done).map(|(group, _)| group.clone()).collect()
     }
 }
