@@ -36,16 +36,8 @@ pub(crate) async fn run(
     };
     let find_regression =
         |state: &State| describe_first_regression(state, &observer.verdict_facts(state));
-    shutdown
-        .run_until_cancelled(run_countdown(
-            raft,
-            state,
-            is_leader,
-            find_regression,
-            &node_name,
-            raw_now,
-        ))
-        .await;
+    let countdown = run_countdown(raft, state, is_leader, find_regression, &node_name, raw_now);
+    shutdown.run_until_cancelled(countdown).await;
 }
 
 /// Counts down the change that is awaiting confirmation, and proposes its rollback when due. Returns when the state

@@ -65,9 +65,9 @@ pub(crate) async fn run(monitor: EventMonitor, shutdown: CancellationToken) {
 }
 
 async fn run_event_recorder(monitor: &EventMonitor) {
-    let mut node_monitor =
-        NodeMonitor::new(monitor.fleet.identity.id, monitor.fleet.timeouts.leader);
-    let mut tenure = monitor.fleet.lease.tenure.clone();
+    let fleet = &monitor.fleet;
+    let mut node_monitor = NodeMonitor::new(fleet.identity.id, fleet.timeouts.leader);
+    let mut tenure = fleet.lease.tenure.clone();
     let mut ticks = interval(LOCAL_CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut queried_at = Instant::now();
@@ -81,10 +81,10 @@ async fn run_event_recorder(monitor: &EventMonitor) {
             changed = tenure.changed() => if changed.is_err() { return },
             _ = ticks.tick() => {}
         }
-        let status = monitor.fleet.raft.status.borrow().clone();
+        let status = fleet.raft.status.borrow().clone();
         let is_holder = matches!(*tenure.borrow_and_update(), Tenure::Holding { .. });
         // The Raft status of a node with a failed log is stale: another node may be the leader by now.
-        let leads = if monitor.fleet.raft.fault().is_some() {
+        let leads = if fleet.raft.fault().is_some() {
             Leadership::Other
         } else {
             leadership_from_status(&status)
@@ -101,34 +101,28 @@ async fn run_event_recorder(monitor: &EventMonitor) {
         if is_holder {
             outages::record_own_end(monitor).await;
         }
-        record_facts(&monitor.fleet, outages::with_times(monitor, facts)).await;
+        record_facts(fleet, outages::with_times(monitor, facts)).await;
         let set_facts = named_sets::holder_facts(monitor, &mut node_monitor, leads);
         let holds_named_set = !set_facts.is_empty() && leads != Leadership::Own;
-        record_facts(&monitor.fleet, outages::with_times(monitor, set_facts)).await;
-        let state = monitor.fleet.serving.state();
-        if monitor.fleet.serving.is_leader_or_holder() {
+        record_facts(fleet, outages::with_times(monitor, set_facts)).await;
+        let state = fleet.serving.state();
+        if fleet.serving.is_leader_or_holder() {
             let recorded = &state.events().reported_state().failing;
             script_failures.insert(
-                monitor.fleet.identity.id,
+                fleet.identity.id,
                 monitor.observer.notify_results.borrow().current_or_recent_failure(),
             );
             let mut failing = failing_components(monitor, &state);
-            let own_conflicts = monitor.fleet.lease.outlook.borrow().address_conflicts.clone();
+            let own_conflicts = fleet.lease.outlook.borrow().address_conflicts.clone();
             let conflicts = own_conflicts.into_iter().chain(other_conflicts.clone());
             failing.extend(
                 conflicts.map(|(group, reason)| (MonitoredComponent::Addresses(group), reason)),
             );
             failing.extend(script_failures.iter().filter_map(|(id, reason)| {
-                Some((
-                    MonitoredComponent::Target(format!(
-                        "the scripts of {}",
-                        state.member(*id)?.name
-                    )),
-                    reason.clone()?,
-                ))
+                let target = format!("the scripts of {}", state.member(*id)?.name);
+                Some((MonitoredComponent::Target(target), reason.clone()?))
             }));
-            record_facts(&monitor.fleet, partners.debounce_changes(raw_now(), &failing, recorded))
-                .await;
+            record_facts(fleet, partners.debounce_changes(raw_now(), &failing, recorded)).await;
         } else {
             (partners, script_failures) = Default::default();
         }
@@ -137,34 +131,31 @@ async fn run_event_recorder(monitor: &EventMonitor) {
             other_conflicts.clear();
         }
         if is_holder && leads != Leadership::Own {
-            let holds = Fact::Holds { node: monitor.fleet.identity.id, why: String::new() };
-            record_facts(&monitor.fleet, vec![holds]).await;
+            let holds = Fact::Holds { node: fleet.identity.id, why: String::new() };
+            record_facts(fleet, vec![holds]).await;
         }
         // Without a quorum, the default set's holder reports lost nodes, or else the holders of the named sets.
         let reports_nodes =
             is_holder || (holds_named_set && !is_default_set_held(&monitor.observer));
         if reports_nodes && leads != Leadership::Own && queried_at.elapsed() >= QUERY_INTERVAL {
             queried_at = Instant::now();
-            record_reachability(&monitor.fleet).await;
+            record_reachability(fleet).await;
         }
         if leads == Leadership::Own && queried_at.elapsed() >= QUERY_INTERVAL {
             queried_at = Instant::now();
-            let responses = monitor.fleet.collect_statuses().await;
-            record_facts(&monitor.fleet, trial_facts(&state, &responses)).await;
-            let others = responses.iter().filter(|(id, _)| **id != monitor.fleet.identity.id);
+            let responses = fleet.collect_statuses().await;
+            record_facts(fleet, trial_facts(&state, &responses)).await;
+            let others = responses.iter().filter(|(id, _)| **id != fleet.identity.id);
             let others = others.flat_map(|(_, response)| response);
             other_conflicts = others.clone().flat_map(|it| it.address_conflicts.clone()).collect();
             monitor.other_path_faults.send_replace(path_faults_by_service(others));
-            let responses =
-                responses.into_iter().filter_map(|(id, response)| Some((id, response.ok()?)));
-            let responses = responses.inspect(|(id, response)| {
-                drop(script_failures.insert(*id, response.notify_failure.clone()));
-            });
-            record_facts(
-                &monitor.fleet,
-                responses.flat_map(|(id, response)| facts_from_status(id, response)).collect(),
-            )
-            .await;
+            let mut facts = Vec::new();
+            for (id, response) in responses {
+                let Ok(response) = response else { continue };
+                script_failures.insert(id, response.notify_failure.clone());
+                facts.extend(facts_from_status(id, response));
+            }
+            record_facts(fleet, facts).await;
         }
     }
 }
@@ -352,12 +343,10 @@ fn facts_from_status(node: NodeId, response: SelfResponse) -> Vec<Fact> {
 /// Returns why the previous holder lost the VIPs, or an empty string if no reason is evident.
 async fn failover_reason(fleet: &FleetHandle, state: &State) -> String {
     let previous_holder = state.member_by_name(&state.events().reported_state().holder);
-    match previous_holder.filter(|previous_holder| previous_holder.id != fleet.identity.id) {
-        Some(previous_holder) => {
-            query_ineligibility(fleet, previous_holder).await.unwrap_or_default()
-        }
-        None => String::new(),
-    }
+    let Some(other) = previous_holder.filter(|it| it.id != fleet.identity.id) else {
+        return String::new();
+    };
+    query_ineligibility(fleet, other).await.unwrap_or_default()
 }
 
 /// Returns why each director cannot hold the VIPs.

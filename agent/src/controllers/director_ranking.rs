@@ -119,14 +119,8 @@ impl RankingDriver {
         if view.preemptive && view.voters.contains(&own_id) {
             let takeovers = fleet.lease.counters.takeovers.get();
             let is_urgent = node.is_urgent_after(&self.reported);
-            self.send_fitness_reports(
-                &FitnessReport {
-                    takeovers,
-                    is_urgent,
-                    ..encode(own_id, now.0, &node, state.document())
-                },
-                view,
-            );
+            let report = encode(own_id, now.0, &node, state.document());
+            self.send_fitness_reports(&FitnessReport { takeovers, is_urgent, ..report }, view);
         }
         self.reported = node;
         self.failover_state.send_replace(FailoverState {
@@ -166,12 +160,8 @@ impl RankingDriver {
         let promise = fleet.lease.counters.promise.get();
         let local = Local { leader, rival, deaf: false, promise };
         let (deaf_groups, mut postures) = (observer.deaf_groups.borrow().clone(), BTreeMap::new());
-        for (set, decision) in self.controllers.step(
-            (now, fleet.identity.id, track_interval),
-            views,
-            local,
-            &deaf_groups,
-        ) {
+        let context = (now, fleet.identity.id, track_interval);
+        for (set, decision) in self.controllers.step(context, views, local, &deaf_groups) {
             if let Some(planned) = decision.start.clone() {
                 self.handover_tasks.spawn(hand_over(self.handover.clone(), set.clone(), planned));
             }
@@ -228,12 +218,9 @@ impl RankingDriver {
             .borrow()
             .obstacle_to_holding(state, fleet.identity.id, &SetName::DEFAULT)
             .or_else(|| fleet.raft.is_stopping().then(String::new));
-        own.unreachable = readiness
-            .borrow()
-            .links
-            .as_ref()
-            .map(|links| node_ids(&links.uncalled))
-            .unwrap_or_default();
+        if let Some(links) = &readiness.borrow().links {
+            own.unreachable = node_ids(&links.uncalled);
+        }
         let is_on_spare = |id: &NodeId| {
             state.member(*id).is_some_and(|it| fleet.channels.routes().uses_spare(it.grpc))
         };
@@ -277,11 +264,8 @@ impl RankingDriver {
                 ..it.clone()
             });
             for report in relayed.chain([own_report.clone()]).flat_map(split) {
-                self.handover
-                    .fleet
-                    .lease
-                    .inputs
-                    .send_command(LeaseCommand::Report(to, report.encode_to_vec()));
+                let command = LeaseCommand::Report(to, report.encode_to_vec());
+                self.handover.fleet.lease.inputs.send_command(command);
             }
         }
     }

@@ -73,9 +73,7 @@ pub async fn run(
         report,
         lease_status,
         inputs,
-        |priority| {
-            raft.set_priority(priority);
-        },
+        |priority| raft.set_priority(priority),
     );
     shutdown.run_until_cancelled(sync).await;
 }
@@ -197,11 +195,8 @@ fn election_settings(
     let is_director = state.member(own_id).is_some_and(Member::is_director);
     let eligible =
         is_director && report.obstacle_to_holding(state, own_id, &SetName::DEFAULT).is_none();
-    let eligibility_and_rank = Standing {
-        eligible,
-        rank: rank.saturating_add(if is_drained(state, own_id) { DRAINED_RANK_PENALTY } else { 0 }),
-        witness,
-    };
+    let penalty = if is_drained(state, own_id) { DRAINED_RANK_PENALTY } else { 0 };
+    let eligibility_and_rank = Standing { eligible, rank: rank.saturating_add(penalty), witness };
     let mut directors: BTreeSet<NodeId> = state
         .members()
         .filter(|member| member.is_director() && voters.contains(&member.id))

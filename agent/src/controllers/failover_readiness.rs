@@ -113,10 +113,8 @@ async fn monitor_files_and_modules(prober: &Prober) {
             let (config, document) =
                 (Arc::clone(&prober.config.borrow()), state.document().clone());
             let found = spawn_blocking(move || {
-                (
-                    prerequisites::missing_files(&config, &document),
-                    needed.map(prerequisites::missing_modules),
-                )
+                let files = prerequisites::missing_files(&config, &document);
+                (files, needed.map(prerequisites::missing_modules))
             });
             if let Ok((lacks, modules)) = found.await {
                 prober.readiness.send_modify(|found| {
@@ -180,11 +178,9 @@ async fn monitor_script_availability(prober: &Prober) {
         let needs_runner = config.scripts().next().is_some();
         if needs_runner {
             let on_timeout = |_| Some("the script runner is unreachable".to_owned());
-            scripts.extend(
-                timeout(CHECK_INTERVAL, Runner::in_run_dir(&config.run_dir).fault())
-                    .await
-                    .unwrap_or_else(on_timeout),
-            );
+            let runner = Runner::in_run_dir(&config.run_dir);
+            let fault = timeout(CHECK_INTERVAL, runner.fault()).await;
+            scripts.extend(fault.unwrap_or_else(on_timeout));
         }
         prober.readiness.send_modify(|readiness| readiness.scripts = scripts);
         tokio::select! {

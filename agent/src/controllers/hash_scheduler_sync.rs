@@ -65,10 +65,9 @@ impl Comparison {
     /// Instructs the reconciler to copy the other director's order.
     pub(crate) async fn adopt_order(self, reconciler: &mpsc::Sender<ReorderRequest>) {
         for (service, real_servers) in self.reinsertions {
+            let request = ReorderRequest { service, order: Vec::new(), real_servers };
             // The reconciler ends only with the agent.
-            drop(
-                reconciler.send(ReorderRequest { service, order: Vec::new(), real_servers }).await,
-            );
+            drop(reconciler.send(request).await);
         }
     }
 }
@@ -181,10 +180,8 @@ pub(crate) async fn compare_routed_order(
     let is_in_group = |key: &ServiceKey| table.is_some_and(|table| table.services.contains(key));
     let own_orders = read_kernel_orders(task, is_in_group).await.map_err(|error| chain(&error))?;
     if own_orders.is_empty() {
-        return Ok(Some(Comparison {
-            rank: OrderRank::Ready,
-            reinsertions: RealServerOrders::new(),
-        }));
+        let reinsertions = RealServerOrders::new();
+        return Ok(Some(Comparison { rank: OrderRank::Ready, reinsertions }));
     }
     let response = ask_for_order(task, other, &SetName::DEFAULT, group, &own_orders).await?;
     Ok(response.map(|response| {
@@ -298,17 +295,14 @@ fn encode_order(key: &ServiceKey, order: &[SocketAddr]) -> OrderedService {
     OrderedService { real_servers, ..encode_order_digest(key, order) }
 }
 
-/// Returns the services that this agent created and that use a hash scheduler.
-fn hashed_services(task: &HashOrder) -> Vec<ServiceKey> {
-    task.node_report.borrow().hashed.keys().copied().collect()
-}
-
-/// Reads the kernel's order of real servers for the wanted [`hashed_services`].
+/// Reads the kernel's order of real servers for the wanted services that this agent created and that use a hash
+/// scheduler.
 async fn read_kernel_orders(
     task: &HashOrder,
     is_wanted: impl Fn(&ServiceKey) -> bool,
 ) -> Result<RealServerOrders, KernelError> {
-    let keys: Vec<ServiceKey> = hashed_services(task).into_iter().filter(is_wanted).collect();
+    let mut keys: Vec<ServiceKey> = task.node_report.borrow().hashed.keys().copied().collect();
+    keys.retain(is_wanted);
     let mut orders = RealServerOrders::new();
     if keys.is_empty() {
         return Ok(orders);

@@ -51,15 +51,12 @@ async fn commit_journal(fleet: &FleetHandle) {
             }
             continue;
         }
-        match commit_next_entry(fleet).await {
-            Ok(()) => {}
-            Err(reason) => {
-                tracing::trace!(
-                    reason,
-                    "a change applied only on this node is not yet committed to the Raft log, retrying"
-                );
-                sleep(RETRY_DELAY).await;
-            }
+        if let Err(reason) = commit_next_entry(fleet).await {
+            tracing::trace!(
+                reason,
+                "a change applied only on this node is not yet committed to the Raft log, retrying"
+            );
+            sleep(RETRY_DELAY).await;
         }
     }
 }
@@ -154,9 +151,6 @@ pub(crate) async fn handle_merge_request(
     };
     let entry = decode_entry(&request.entry).ok().filter(|entry| is_valid(&entry.command));
     let reason = "expected drains and overrides".to_owned();
-    fleet
-        .leader
-        .propose(entry.ok_or(CallError::Field { field: "entry", reason })?.command)
-        .await
-        .map(drop)
+    let entry = entry.ok_or(CallError::Field { field: "entry", reason })?;
+    fleet.leader.propose(entry.command).await.map(drop)
 }

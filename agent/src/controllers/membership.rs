@@ -43,8 +43,8 @@ pub(crate) async fn run(task: Membership, shutdown: CancellationToken) {
 }
 
 async fn reconcile_membership(task: &Membership) {
-    let (mut statuses, mut applied) =
-        (task.fleet.raft.status.clone(), task.fleet.raft.state.clone());
+    let fleet = &task.fleet;
+    let (mut statuses, mut applied) = (fleet.raft.status.clone(), fleet.raft.state.clone());
     let mut resignations = task.resignations.subscribe();
     let mut unreachable_since = BTreeMap::new();
     loop {
@@ -52,23 +52,21 @@ async fn reconcile_membership(task: &Membership) {
         // Any change after this point wakes the wait below.
         let status = statuses.borrow_and_update().clone();
         let state = applied.borrow_and_update().state.clone();
+        let can_commit = status.settled && status.backed;
         let needs_fleet_id = state.cluster_version() >= OLDEST && state.fleet_id().is_none();
-        if status.settled && status.backed && needs_fleet_id {
-            if let Err(error) = assign_fleet_id(&task.fleet).await {
+        if can_commit && needs_fleet_id {
+            if let Err(error) = assign_fleet_id(fleet).await {
                 tracing::warn!(error, "cannot assign a fleet ID, retrying");
                 sleep(RETRY_DELAY).await;
             }
             continue;
         }
-        if status.settled
-            && status.backed
-            && advance_adaptive_policy(&task.fleet, &state, &status).await
-        {
+        if can_commit && advance_adaptive_policy(fleet, &state, &status).await {
             continue;
         }
         let returned = vote_swap::returned_director(&state, status.configuration());
-        if let Some(node) = returned.filter(|_| status.settled && status.backed) {
-            commit(&task.fleet, &state, Command::SetDown { node, is_down: false }).await;
+        if let Some(node) = returned.filter(|_| can_commit) {
+            commit(fleet, &state, Command::SetDown { node, is_down: false }).await;
             continue;
         }
         let stopping = resignations.borrow_and_update().keys().copied().collect();
@@ -82,7 +80,7 @@ async fn reconcile_membership(task: &Membership) {
             .settled
             .then(|| membership::next_change(state.members(), status.configuration(), &away));
         if let Some(change) = pending_change.flatten() {
-            if !apply_membership_change(&task.fleet, change).await {
+            if !apply_membership_change(fleet, change).await {
                 sleep(RETRY_DELAY).await;
             }
             continue;
@@ -164,11 +162,10 @@ async fn prune_resignations(task: &Membership) {
     for (id, resignation) in resigned.into_iter().filter(|(_, it)| it.done) {
         let is_reachable = task.fleet.raft.status.borrow().heard.contains(&id);
         let is_obsolete = match task.fleet.applied_state().member(id) {
-            Some(member) if is_reachable => task
-                .fleet
-                .query_status(member)
-                .await
-                .is_ok_and(|it| it.incarnation != resignation.incarnation),
+            Some(member) if is_reachable => {
+                let response = task.fleet.query_status(member).await;
+                response.is_ok_and(|it| it.incarnation != resignation.incarnation)
+            }
             Some(_) => false,
             None => true,
         };

@@ -120,26 +120,16 @@ async fn send_readiness_report(fleet: &FleetHandle, readiness: &Readiness) -> bo
     }
     .instrument(span)
     .await;
-    match result {
-        Ok(()) => {
-            match &readiness.fault {
-                None => {
-                    tracing::info!("reported to the leader: this real server is ready");
-                }
-                Some(fault) => {
-                    tracing::info!(%fault, "reported to the leader: this real server is not ready");
-                }
-            }
-            true
+    match (&result, &readiness.fault) {
+        (Ok(()), None) => tracing::info!("reported to the leader: this real server is ready"),
+        (Ok(()), Some(fault)) => {
+            tracing::info!(%fault, "reported to the leader: this real server is not ready");
         }
         // Not logged, because the Raft status already reports the missing quorum.
-        Err(CallError::NoQuorum { .. }) => false,
-        Err(error) => {
-            tracing::warn!(
-                error = chain(&error),
-                "cannot report readiness to the leader, retrying"
-            );
-            false
+        (Err(CallError::NoQuorum { .. }), _) => {}
+        (Err(error), _) => {
+            tracing::warn!(error = chain(error), "cannot report readiness to the leader, retrying");
         }
     }
+    result.is_ok()
 }

@@ -36,11 +36,9 @@ pub(crate) async fn run(fleet: FleetHandle, tracer: SdkTracer, shutdown: Cancell
             let is_new = traced.insert(set.clone(), release) != Some(release);
             if is_new && fleet.applied_state().document().groups_in(&set).next().is_some() {
                 let (fleet, tracer, shutdown) = (fleet.clone(), tracer.clone(), shutdown.clone());
-                let handover = fleet.failover_traces.handover_from(
-                    &set,
-                    fleet.identity.id,
-                    release.held_since,
-                );
+                let own_id = fleet.identity.id;
+                let handover =
+                    fleet.failover_traces.handover_from(&set, own_id, release.held_since);
                 tasks.spawn(async move {
                     let parent = match handover {
                         Some(handover) => Some(handover.traceparent),

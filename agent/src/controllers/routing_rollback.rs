@@ -77,10 +77,8 @@ async fn report_reverts(fleet: &FleetHandle, mut reverted_revision: watch::Recei
         // A leader that can commit usually rolls back by itself meanwhile.
         sleep(CHECK_INTERVAL * 2).await;
         let Some(revision) = *reverted_revision.borrow() else { continue };
-        let (context, request) = (
-            CallContext::for_node(&fleet.identity.name),
-            ReportRevertRequest { id: fleet.identity.id.0, revision },
-        );
+        let context = CallContext::for_node(&fleet.identity.name);
+        let request = ReportRevertRequest { id: fleet.identity.id.0, revision };
         let call = fleet.leader.call(
             &context,
             || handle_revert_report(fleet, request),
@@ -99,20 +97,11 @@ pub(crate) async fn handle_revert_report(
     fleet: &FleetHandle,
     request: ReportRevertRequest,
 ) -> Result<(), CallError> {
-    let name = fleet
-        .applied_state()
-        .member(NodeId(request.id))
-        .map(|member| member.name.clone())
-        .unwrap_or_default();
+    let state = fleet.applied_state();
+    let name = state.member(NodeId(request.id)).map_or("", |member| member.name.as_str());
     let reason = format!("it was not confirmed in time, and {name} reverted its routes and rules");
-    let decision = CountdownAction::Back(reason).into_update(
-        &fleet.applied_state(),
-        format!("node/{name}"),
-        unix_ms(),
-    );
-    fleet
-        .leader
-        .propose(Command::Confirmation { revision: request.revision, update: decision })
-        .await
-        .map(drop)
+    let decision =
+        CountdownAction::Back(reason).into_update(&state, format!("node/{name}"), unix_ms());
+    let command = Command::Confirmation { revision: request.revision, update: decision };
+    fleet.leader.propose(command).await.map(drop)
 }

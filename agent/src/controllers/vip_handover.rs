@@ -117,48 +117,42 @@ pub(crate) async fn move_vips(
     deadline: Instant,
     trigger: Trigger<'_>,
 ) -> Result<Moved, CallError> {
-    if !handover.fleet.raft.status.borrow().leading {
+    let fleet = &handover.fleet;
+    if !fleet.raft.status.borrow().leading {
         return Err(CallError::NotLeader);
     }
     let started_at = Instant::now();
-    let from = match *handover.fleet.lease.tenure.borrow() {
-        Tenure::Holding { .. } | Tenure::Preparing { .. } => handover.fleet.identity.name.clone(),
+    let from = match *fleet.lease.tenure.borrow() {
+        Tenure::Holding { .. } | Tenure::Preparing { .. } => fleet.identity.name.clone(),
         Tenure::None => String::new(),
     };
     let target = match name {
-        "" => {
-            validate_target(&handover.fleet, &select_best_target(&handover.fleet).await?.name)
-                .await?
-        }
-        name => validate_target(&handover.fleet, name).await?,
+        "" => validate_target(fleet, &select_best_target(fleet).await?.name).await?,
+        name => validate_target(fleet, name).await?,
     };
     if let Trigger::Operator(context) = trigger {
-        handover
-            .fleet
-            .record_audit_entry(context, format!("failover --to {}", target.name))
-            .await?;
+        fleet.record_audit_entry(context, format!("failover --to {}", target.name)).await?;
     }
-    if target.id == handover.fleet.identity.id {
+    if target.id == fleet.identity.id {
         // This node is the leader, so it gets the lease and the VIPs automatically if it does not have them yet.
         suppress_failback(handover, &target, trigger).await;
     } else {
-        let machine = new_handover_state_machine(&handover.fleet, target.id, Route::Direct);
+        let machine = new_handover_state_machine(fleet, target.id, Route::Direct);
         let machine = if from.is_empty() { machine.without_disk_test() } else { machine };
         let timeout_error = |_| CallError::Unfit {
             name: target.name.clone(),
             reason: "it did not become ready in time".to_owned(),
         };
-        let next_leader =
-            timeout_at(deadline, prepare_handover(&handover.fleet, machine, &target, trigger))
-                .await
-                .unwrap_or_else(|elapsed| Err(timeout_error(elapsed)))
-                .inspect_err(|_| withdraw_handover_reason(&handover.fleet))?;
+        let next_leader = timeout_at(deadline, prepare_handover(fleet, machine, &target, trigger))
+            .await
+            .unwrap_or_else(|elapsed| Err(timeout_error(elapsed)))
+            .inspect_err(|_| withdraw_handover_reason(fleet))?;
         suppress_failback(handover, &target, trigger).await;
-        step_down(&handover.fleet, next_leader).await;
+        step_down(fleet, next_leader).await;
     }
-    wait_for_new_holder(&handover.fleet, from, &target, started_at, deadline)
+    wait_for_new_holder(fleet, from, &target, started_at, deadline)
         .await
-        .inspect_err(|_| withdraw_handover_reason(&handover.fleet))
+        .inspect_err(|_| withdraw_handover_reason(fleet))
 }
 
 /// Performs a handover that the failover controller has planned. The target need not be reachable from this node.
@@ -174,14 +168,10 @@ pub(super) async fn execute_planned_move(
     } else {
         Trigger::Ranking(&reason)
     };
-    let next_leader = prepare_handover(
-        fleet,
-        new_handover_state_machine(fleet, target.id, planned.route),
-        target,
-        trigger,
-    )
-    .await
-    .inspect_err(|_| withdraw_handover_reason(fleet))?;
+    let machine = new_handover_state_machine(fleet, target.id, planned.route);
+    let next_leader = prepare_handover(fleet, machine, target, trigger)
+        .await
+        .inspect_err(|_| withdraw_handover_reason(fleet))?;
     suppress_failback(handover, target, trigger).await;
     step_down(fleet, next_leader).await;
     Ok(())
@@ -213,10 +203,8 @@ async fn drive_handover(
     trigger: Trigger<'_>,
 ) -> Result<NodeId, CallError> {
     let (mut statuses, mut progress) = (fleet.raft.status.clone(), Progress::default());
-    let (mut event_recorded, mut writes) = (
-        pin!(record_handover_reason(fleet, trigger.reason(&target.name))),
-        FuturesUnordered::new(),
-    );
+    let mut event_recorded = pin!(record_handover_reason(fleet, trigger.reason(&target.name)));
+    let mut writes = FuturesUnordered::new();
     loop {
         let status = statuses.borrow_and_update().clone();
         (progress.commit, progress.matched) = (status.commit, status.matched);
@@ -230,10 +218,9 @@ async fn drive_handover(
                 });
             }
             Step::SyncLogs => {
-                status
-                    .voters
-                    .into_iter()
-                    .for_each(|voter| writes.push(probe_voter_log_write(fleet, voter)));
+                for voter in status.voters {
+                    writes.push(probe_voter_log_write(fleet, voter));
+                }
             }
             Step::Wait(until) => tokio::select! {
                 () = &mut event_recorded, if !progress.explained => progress.explained = true,
@@ -259,33 +246,30 @@ pub(crate) async fn before_stop(handover: &Handover, deadline: Instant) {
 }
 
 async fn hand_over_leadership(handover: &Handover, reason: &str, deadline: Instant) {
-    if !handover.fleet.raft.status.borrow().leading {
+    let fleet = &handover.fleet;
+    if !fleet.raft.status.borrow().leading {
         return;
     }
-    let successor = match timeout_at(deadline, select_best_target(&handover.fleet)).await {
+    let successor = match timeout_at(deadline, select_best_target(fleet)).await {
         Ok(Ok(member)) => Some(member),
         // No other director can hold the VIPs, but another voter can still lead.
-        Ok(Err(_)) | Err(_) => most_up_to_date_voter(&handover.fleet),
+        Ok(Err(_)) | Err(_) => most_up_to_date_voter(fleet),
     };
     let Some(successor) = successor else { return };
     tracing::info!(to = successor.name, "handing over leadership before stopping");
-    let held_vips = handover.fleet.lease.outlook.borrow().claims_default_group;
-    let machine = new_handover_state_machine(&handover.fleet, successor.id, Route::Direct)
-        .without_disk_test();
+    let held_vips = fleet.lease.outlook.borrow().claims_default_group;
+    let machine =
+        new_handover_state_machine(fleet, successor.id, Route::Direct).without_disk_test();
     let handover = async {
-        if prepare_handover(&handover.fleet, machine, &successor, Trigger::Ranking(reason))
-            .await
-            .is_ok()
-        {
-            step_down(&handover.fleet, successor.id).await;
-            let mut status = handover.fleet.raft.status.clone();
+        if prepare_handover(fleet, machine, &successor, Trigger::Ranking(reason)).await.is_ok() {
+            step_down(fleet, successor.id).await;
+            let mut status = fleet.raft.status.clone();
             // An error indicates that the Raft thread has exited, so this node is no longer the leader either.
             drop(status.wait_for(|status| !status.leading).await);
             let voters = status.borrow().voters.clone();
-            let is_strict =
-                failover::policy(&handover.fleet.applied_state(), &voters) == Policy::Strict;
+            let is_strict = failover::policy(&fleet.applied_state(), &voters) == Policy::Strict;
             if (voters.len() == 2 || !is_strict) && held_vips && successor.is_director() {
-                wait_for_successor_claim(&handover.fleet, &successor).await;
+                wait_for_successor_claim(fleet, &successor).await;
             }
         }
     };
@@ -390,12 +374,8 @@ async fn suppress_failback(handover: &Handover, target: &Member, trigger: Trigge
 fn fleet_view_assuming_healthy(fleet: &FleetHandle, responses: &NodeResponses) -> FleetView {
     let voters = fleet.raft.status.borrow().voters.clone();
     let mut view = fleet_view::from_responses(&fleet.applied_state(), &voters, responses);
-    view.nodes.extend(
-        voters
-            .into_iter()
-            .filter(|id| !responses.contains_key(id))
-            .map(|id| (id, Default::default())),
-    );
+    let unasked = voters.into_iter().filter(|id| !responses.contains_key(id));
+    view.nodes.extend(unasked.map(|id| (id, Default::default())));
     view
 }
 
@@ -433,19 +413,14 @@ async fn validate_target(fleet: &FleetHandle, name: &str) -> Result<Member, Call
 async fn select_best_target(fleet: &FleetHandle) -> Result<Member, CallError> {
     let (state, own_id, responses) =
         (fleet.applied_state(), fleet.identity.id, fleet.query_directors().await);
-    if let Some(member) = fleet_view_assuming_healthy(fleet, &responses)
-        .best_other(own_id)
-        .and_then(|id| state.member(id))
-    {
+    let best = fleet_view_assuming_healthy(fleet, &responses).best_other(own_id);
+    if let Some(member) = best.and_then(|id| state.member(id)) {
         return Ok(member.clone());
     }
     let reason = |(id, response): (NodeId, Result<SelfResponse, NodeError>)| {
         let member = state.member(id).filter(|_| id != own_id)?;
-        Some(format!(
-            "{}: {}",
-            member.name,
-            check_voting_director(fleet, member).and(check_eligible(response)).err()?
-        ))
+        let obstacle = check_voting_director(fleet, member).and(check_eligible(response)).err()?;
+        Some(format!("{}: {obstacle}", member.name))
     };
     let reasons: Vec<String> = responses.into_iter().filter_map(reason).collect();
     let reason = if reasons.is_empty() {
@@ -551,12 +526,8 @@ async fn wait_for_new_holder(
 
 /// Returns the epoch of the member's tenure as holder, or `None` if it does not report holding all VIPs.
 async fn query_tenure_epoch(fleet: &FleetHandle, member: &Member) -> Option<u64> {
-    fleet
-        .query_status(member)
-        .await
-        .ok()
-        .filter(|response| response.holding && !response.is_adding_addresses)
-        .map(|response| response.epoch)
+    let response = fleet.query_status(member).await.ok()?;
+    (response.holding && !response.is_adding_addresses).then_some(response.epoch)
 }
 
 #[cfg(test)]

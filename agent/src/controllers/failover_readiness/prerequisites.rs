@@ -65,11 +65,8 @@ fn discovery_sources(document: &Document) -> impl Iterator<Item = &Discovery> {
 fn secret_files<'a>(document: &'a Document) -> BTreeSet<&'a str> {
     let mut files = BTreeSet::new();
     let mut add = |credential: Option<&'a str>, tls: Option<&'a TlsFiles>| {
-        files.extend(
-            credential
-                .into_iter()
-                .chain(tls.into_iter().flat_map(TlsFiles::files).map(|(_, file)| file)),
-        );
+        files.extend(credential);
+        files.extend(tls.into_iter().flat_map(TlsFiles::files).map(|(_, file)| file));
     };
     let fleet = &document.fleet;
     discovery_sources(document).for_each(|source| add(source.credential_file(), source.tls()));

@@ -102,9 +102,8 @@ async fn adopt_from_directors(fleet: &FleetHandle, split: &mut Split, is_leader:
     for (id, partner) in successful_responses(&responses) {
         let state = fleet.applied_state();
         if is_leader && !partner.uncommitted_moves.is_empty() {
-            fleet
-                .serving
-                .modify_journal(|it| it.adopt_moves(&state, decode(&partner.uncommitted_moves)));
+            let moves = decode(&partner.uncommitted_moves);
+            fleet.serving.modify_journal(|it| it.adopt_moves(&state, moves));
         }
         let is_current = partner.applied >= split.applied
             && partner.status.as_ref().is_some_and(|it| it.revision == state.revision());

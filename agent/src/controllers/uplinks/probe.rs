@@ -46,11 +46,8 @@ impl Probe {
         previous: Option<Self>,
     ) -> Result<Self, Box<dyn std::error::Error>> {
         let gateways = |it: &Segment| {
-            (
-                it.ifindex,
-                it.mac,
-                it.neighbours.has_gateway.then(|| it.neighbours.references.clone()),
-            )
+            let references = it.neighbours.has_gateway.then(|| it.neighbours.references.clone());
+            (it.ifindex, it.mac, references)
         };
         let (mut uplink, macs) = match previous {
             Some(previous) if previous.segment == segment => return Ok(previous),

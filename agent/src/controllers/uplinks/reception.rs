@@ -27,10 +27,8 @@ impl ReceiveMonitor {
             let (previous_count, changed_at) =
                 previous.get(&vip.name).copied().unwrap_or((count, now));
             receiving.extend((count > previous_count).then(|| vip.name.clone()));
-            self.rx_counters.insert(
-                vip.name.clone(),
-                (count, if count == previous_count { changed_at } else { now }),
-            );
+            let changed_at = if count == previous_count { changed_at } else { now };
+            self.rx_counters.insert(vip.name.clone(), (count, changed_at));
         }
         (receiving, std::mem::replace(&mut self.polled_at, now))
     }

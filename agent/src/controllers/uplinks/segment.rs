@@ -85,12 +85,9 @@ impl Segment {
         let source = |target: IpAddr| match target {
             // Use the address with the longest common prefix, because routers ignore requests from other subnets.
             IpAddr::V4(target) => {
-                let distance = |own: &IpNet| {
-                    if let IpAddr::V4(own) = own.addr() {
-                        Some(own.to_bits() ^ target.to_bits())
-                    } else {
-                        None
-                    }
+                let distance = |own: &IpNet| match own.addr() {
+                    IpAddr::V4(own) => Some(own.to_bits() ^ target.to_bits()),
+                    IpAddr::V6(_) => None,
                 };
                 let nearest = own.iter().filter_map(|own| Some((distance(own)?, own.addr()))).min();
                 nearest.filter(|(distance, _)| *distance > 0).map(|(_, own)| own)
