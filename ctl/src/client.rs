@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::v1::control_client::ControlClient;
-use lvsmesh_proto::version;
+use lvsmesh_proto::{v1, version};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -114,6 +114,22 @@ impl Client {
             }
         }
         stale_response.ok_or_else(|| errors.into_failure(self))
+    }
+
+    pub(crate) async fn fetch_status(&self) -> Result<v1::StatusResponse, Failure> {
+        self.call(v1::StatusRequest::default(), async |control, request| {
+            control.status(request).await
+        })
+        .await
+    }
+
+    /// Fetches the IPVS table of `node`, or of the holder if `node` is empty.
+    pub(crate) async fn fetch_ipvs_table(
+        &self,
+        node: String,
+    ) -> Result<v1::ListIpvsResponse, Failure> {
+        let request = v1::ListIpvsRequest { node, count_connections: false };
+        self.call(request, async |control, request| control.list_ipvs(request).await).await
     }
 
     async fn call_endpoint<Q, A>(

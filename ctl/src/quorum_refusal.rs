@@ -2,7 +2,7 @@
 
 use lvsmesh_core::health::service_health::Level;
 use lvsmesh_proto::internal::status::RaftRole;
-use lvsmesh_proto::v1::{NodeStatus, StatusRequest, StatusResponse, VipStatus};
+use lvsmesh_proto::v1::{NodeStatus, StatusResponse, VipStatus};
 
 use crate::error::Failure;
 use crate::options::Options;
@@ -16,9 +16,7 @@ pub(crate) async fn explain(failure: Failure, options: &Options) -> Failure {
         return failure;
     }
     let Ok(client) = options.client() else { return failure };
-    let status = client
-        .call(StatusRequest::default(), async |control, request| control.status(request).await)
-        .await;
+    let status = client.fetch_status().await;
     match status.ok().and_then(|status| describe(&status)) {
         // Keep what the command added, such as the file with the user's edits.
         Some(new) => Failure { details: [new.details, failure.details].concat(), ..new },

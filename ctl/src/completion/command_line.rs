@@ -49,12 +49,7 @@ impl CommandLine {
     }
 
     pub(super) fn fetch_status(&self) -> v1::StatusResponse {
-        let request = v1::StatusRequest::default();
-        let call = async |client: &Client| {
-            let call = client.call(request, async |control, request| control.status(request).await);
-            call.await
-        };
-        self.query_or_default(call)
+        self.query_or_default(async |client| client.fetch_status().await)
     }
 
     /// Returns the real servers, limited to the service on the command line, if any. For `undrain`, returns only

@@ -10,7 +10,6 @@ use lvsmesh_proto::v1;
 
 use crate::client::{Client, Retry};
 use crate::command::consent;
-use crate::command::inspect::status::fetch_status;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -104,7 +103,7 @@ async fn confirm_rotation(client: &Client) -> Result<(), Failure> {
     if certificates.rotation.is_some() || certificates.made_by != "fleet" {
         return Ok(());
     }
-    let fleet = fetch_status(client).await?.fleet;
+    let fleet = client.fetch_status().await?.fleet;
     let listed = client
         .call(v1::ListOperatorsRequest {}, async |control, request| {
             control.list_operators(request).await

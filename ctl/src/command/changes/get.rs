@@ -169,9 +169,7 @@ async fn decode_response(
 
 /// Returns the document of a fleet that has no revision yet.
 async fn empty_document(client: &Client, cluster_version: u32) -> Result<Document, Failure> {
-    let status = client
-        .call(v1::StatusRequest::default(), async |control, request| control.status(request).await);
-    Ok(first_document(status.await?.fleet, cluster_version))
+    Ok(first_document(client.fetch_status().await?.fleet, cluster_version))
 }
 
 /// Returns the document that the first change of a fleet starts from.

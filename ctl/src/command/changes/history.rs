@@ -96,9 +96,7 @@ impl History {
         let Some(name) = &self.filter.real_server else {
             return Ok(self.filter.filter_history(history, &[]));
         };
-        let request = v1::StatusRequest::default();
-        let status =
-            client.call(request, async |control, request| control.status(request).await).await?;
+        let status = client.fetch_status().await?;
         if !filter::is_resolvable_real_server(name, &status.nodes) {
             let message = format!("`{name}` is not a node, ADDRESS or ADDRESS:PORT");
             return Err(Failure::new(Exit::NotFound, message)

@@ -138,15 +138,10 @@ async fn simulate_document(
 }
 
 async fn fetch_fleet_nodes(options: &Options) -> Result<Vec<NodeSpec>, Failure> {
-    let request = v1::StatusRequest::default();
-    let status = options
-        .client()?
-        .call(request, async |control, request| control.status(request).await)
-        .await
-        .map_err(|failure| match failure.hint {
-            Some(_) => failure,
-            None => failure.with_hint("define the nodes with --node to simulate without an agent"),
-        })?;
+    let status = options.client()?.fetch_status().await.map_err(|failure| match failure.hint {
+        Some(_) => failure,
+        None => failure.with_hint("define the nodes with --node to simulate without an agent"),
+    })?;
     let to_spec = |node: v1::NodeStatus| NodeSpec {
         name: node.name,
         addresses: node.addresses.iter().filter_map(|address| address.parse().ok()).collect(),

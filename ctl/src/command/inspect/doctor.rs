@@ -92,11 +92,7 @@ impl Doctor {
     }
 
     async fn diagnose_nodes(&self, client: &Client) -> Result<Vec<v1::ExamineResponse>, Failure> {
-        let status = client
-            .call(v1::StatusRequest::default(), async |control, request| {
-                control.status(request).await
-            })
-            .await?;
+        let status = client.fetch_status().await?;
         let via_node = &status.answered_by;
         let name = self.node.as_ref().unwrap_or(via_node);
         let mut nodes: Vec<&v1::NodeStatus> =

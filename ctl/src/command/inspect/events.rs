@@ -95,7 +95,7 @@ async fn follow_events(
         match opened.await {
             Ok(mut stream) => {
                 // An agent without a leader accepts the stream, and ends it only later.
-                if notice.is_stale() && has_leader(&client).await {
+                if notice.is_stale() && client.fetch_status().await.is_ok_and(|it| it.quorum) {
                     notice.mark_current();
                 }
                 while let Some(Ok(v1::WatchEventsResponse { events })) = stream.next().await {
@@ -114,12 +114,6 @@ async fn follow_events(
         client.rotate_endpoints();
         sleep(RECONNECT_DELAY).await;
     }
-}
-
-async fn has_leader(client: &Client) -> bool {
-    let request = v1::StatusRequest::default();
-    let status = client.call(request, async |control, request| control.status(request).await);
-    status.await.is_ok_and(|status| status.quorum)
 }
 
 /// Prints events in a format that can be appended to. Returns `false` if standard output is closed.

@@ -80,9 +80,7 @@ async fn explain_vip_group(
     format: Format,
     name: &str,
 ) -> Result<Outcome, Failure> {
-    let request = v1::StatusRequest::default();
-    let status =
-        client.call(request, async |control, request| control.status(request).await).await?;
+    let status = client.fetch_status().await?;
     let address = name.parse::<IpAddr>().map(|address| address.to_string());
     let is_named = |vip: &&v1::VipStatus| {
         vip.name == name || address.as_ref().is_ok_and(|address| vip.addresses.contains(address))

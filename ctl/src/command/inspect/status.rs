@@ -37,9 +37,7 @@ impl Status {
 }
 
 async fn show_status(client: &Client, format: Format) -> Result<Outcome, Failure> {
-    let request = v1::StatusRequest::default();
-    let status =
-        client.call(request, async |control, request| control.status(request).await).await?;
+    let status = client.fetch_status().await?;
     let text = format_status(format, &status)?;
     let shows_causes = format.is_table();
     let (exit_code, mut stderr) = exit_code_and_reasons(&status, shows_causes);
@@ -76,11 +74,6 @@ fn summary_reasons(summary: &v1::Summary) -> Vec<String> {
     let faults = summary.causes.iter().filter(|cause| cause.severity() != Some(Severity::Note));
     let lines: Vec<String> = faults.map(|cause| cause.what.clone()).collect();
     if lines.is_empty() { vec![summary.headline.clone()] } else { lines }
-}
-
-pub(crate) async fn fetch_status(client: &Client) -> Result<v1::StatusResponse, Failure> {
-    let request = v1::StatusRequest::default();
-    client.call(request, async |control, request| control.status(request).await).await
 }
 
 fn format_status(format: Format, status: &v1::StatusResponse) -> Result<String, Failure> {

@@ -58,10 +58,7 @@ impl Export {
         if is_node_unlisted
             || document.vips.iter().any(|vip| vip.vrrp.peers != Peers::Multicast || vip.unnumbered)
         {
-            let request = v1::StatusRequest::default();
-            let status = client
-                .call(request, async |control, request| control.status(request).await)
-                .await?;
+            let status = client.fetch_status().await?;
             known.numbered_interfaces = numbered_interfaces(&status);
             let directors = status.nodes.into_iter().filter(v1::NodeStatus::is_director);
             known.directors = directors

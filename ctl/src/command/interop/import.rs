@@ -8,7 +8,6 @@ use std::path::PathBuf;
 
 use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document;
-use lvsmesh_proto::v1;
 
 use super::strictness::Strictness;
 use crate::completion_argument_kinds;
@@ -159,11 +158,7 @@ impl Import {
             Self::Kernel { node, import_options } => {
                 require_vip_interface(&import_options)?;
                 let names = validated_import_settings(&import_options)?;
-                let request = v1::ListIpvsRequest { node, count_connections: false };
-                let response = options
-                    .client()?
-                    .call(request, async |control, request| control.list_ipvs(request).await)
-                    .await?;
+                let response = options.client()?.fetch_ipvs_table(node).await?;
                 render_import(
                     options.requested_format(),
                     import_options.apply_trial(import::live_ipvs_table::import(&response, &names)),

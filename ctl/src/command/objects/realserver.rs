@@ -7,7 +7,6 @@ use std::str::FromStr;
 
 use lvsmesh_core::model::text::is_name;
 use lvsmesh_core::model::{Document, PoolSource, RealServer, ServicePorts};
-use lvsmesh_proto::v1;
 
 use super::edit_object_fields::submit_edit;
 use crate::client::Client;
@@ -170,9 +169,7 @@ impl Realserver {
 }
 
 async fn fetch_node_addresses(client: &Client, name: &str) -> Result<Vec<IpAddr>, Failure> {
-    let request = v1::StatusRequest::default();
-    let status =
-        client.call(request, async |control, request| control.status(request).await).await?;
+    let status = client.fetch_status().await?;
     let node = status.nodes.iter().find(|node| node.name == name).ok_or_else(|| {
         Failure::new(Exit::NotFound, format!("node `{name}` not found"))
             .with_hint("`lvsctl node list` lists the nodes")

@@ -15,7 +15,6 @@ use crate::client::{Client, Retry};
 use crate::command::changes::get::{DesiredState, fetch_latest_revision, fetch_revision_to_change};
 use crate::command::changes::placeholders;
 use crate::command::changes::submit_revision::{local_author, new_request_id};
-use crate::command::inspect::status::fetch_status;
 use crate::command::inspect::status::no_quorum_message;
 use crate::command::inspect::watch::WatchOption;
 use crate::completion_argument_kinds::Names;
@@ -167,7 +166,7 @@ async fn show_status(
     group: Option<&str>,
 ) -> Result<Outcome, Failure> {
     let DesiredState { document, .. } = fetch_latest_revision(client).await?;
-    let status = fetch_status(client).await?;
+    let status = client.fetch_status().await?;
     if let Some(group) = group {
         check_group_exists(&document, group)?;
     }

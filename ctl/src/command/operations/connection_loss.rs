@@ -13,7 +13,6 @@ use tokio::time::timeout;
 use crate::client::Client;
 use crate::command::changes::get::fetch_latest_revision;
 use crate::command::inspect::ipvs::conns::fetch_connections;
-use crate::command::inspect::status::fetch_status;
 
 /// The time for reading the connection tables.
 const BUDGET: Duration = Duration::from_secs(3);
@@ -33,7 +32,7 @@ pub(super) async fn warnings(
     let Some(document) = latest.map(|it| it.document).filter(|it| !it.services.is_empty()) else {
         return Vec::new();
     };
-    let status = fetch_status(client).await.unwrap_or_default();
+    let status = client.fetch_status().await.unwrap_or_default();
     let risks = MoveRisks::new(&document, sets, |service| draining_servers(&status, service));
     if risks.is_empty() {
         return Vec::new();

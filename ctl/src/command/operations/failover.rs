@@ -63,9 +63,7 @@ impl Failover {
 
 /// Fails unless `group` belongs to a failover set.
 async fn check_group(client: &Client, group: &str) -> Result<(), Failure> {
-    let status = client
-        .call(v1::StatusRequest::default(), async |control, request| control.status(request).await)
-        .await?;
+    let status = client.fetch_status().await?;
     match status.vips.iter().find(|vip| vip.name == group) {
         None => Err(Failure::new(Exit::NotFound, format!("VIP group `{group}` not found"))
             .with_hint("`lvsctl vip status` lists the VIP groups")),

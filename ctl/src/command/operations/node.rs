@@ -9,7 +9,6 @@ use serde::Serialize;
 use super::connection_loss;
 use crate::client::{Client, Retry};
 use crate::command::consent;
-use crate::command::inspect::status::fetch_status;
 use crate::command::inspect::watch::WatchOption;
 use crate::command::objects::vip::is_left_to_external_master;
 use crate::completion_argument_kinds::Names;
@@ -93,7 +92,7 @@ impl Node {
 }
 
 async fn list_nodes(client: &Client, format: Format) -> Result<Outcome, Failure> {
-    let status = fetch_status(client).await?;
+    let status = client.fetch_status().await?;
     format_output(format, &status.nodes, || {
         render::node::render_table(&status.nodes, format.is_wide())
     })
@@ -101,7 +100,7 @@ async fn list_nodes(client: &Client, format: Format) -> Result<Outcome, Failure>
 }
 
 async fn describe_node(client: &Client, format: Format, name: &str) -> Result<Outcome, Failure> {
-    let status = fetch_status(client).await?;
+    let status = client.fetch_status().await?;
     let node = find_node(&status, name)?;
     let json = DescriptionJson {
         node,
@@ -112,7 +111,7 @@ async fn describe_node(client: &Client, format: Format, name: &str) -> Result<Ou
 }
 
 async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<Outcome, Failure> {
-    let status = fetch_status(client).await?;
+    let status = client.fetch_status().await?;
     let node = find_node(&status, name)?;
     let outage = node.stop_outage.clone().unwrap_or_default();
     let unheld_vip = status.vips.iter().find(|vip| vip.lacks_holder());
@@ -171,7 +170,7 @@ async fn declare_down(
     yes: bool,
 ) -> Result<Outcome, Failure> {
     if !yes {
-        let status = fetch_status(client).await?;
+        let status = client.fetch_status().await?;
         find_node(&status, &name)?;
         let (harm, details) = harm_of_declaring_down(&status, &name);
         consent::require(&harm, &details)?;
@@ -204,7 +203,7 @@ async fn remove_node(
     force: bool,
 ) -> Result<Outcome, Failure> {
     if !yes {
-        let status = fetch_status(client).await?;
+        let status = client.fetch_status().await?;
         find_node(&status, &name)?;
         let mut details =
             vec!["it would no longer vote, hold VIPs, or get traffic as a real server".to_owned()];

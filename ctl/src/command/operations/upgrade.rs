@@ -5,7 +5,6 @@ use lvsmesh_proto::v1;
 use crate::client::{Client, Retry};
 use crate::command::changes::submit_revision::local_author;
 use crate::command::consent::{self, shortened};
-use crate::command::inspect::status::fetch_status;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
@@ -36,7 +35,7 @@ impl Upgrade {
         let (from, to) = (status.cluster_version, status.latest);
         let asks = from < to && !yes;
         if asks {
-            let fleet = fetch_status(&client).await?.fleet;
+            let fleet = client.fetch_status().await?.fleet;
             let harm = format!(
                 "this would raise the cluster version of fleet `{fleet}` from {from} to {to}, after which nodes \
                  cannot be downgraded"

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_core::model::text;
 use lvsmesh_core::stored_text::rolled_back_revision;
-use lvsmesh_proto::v1::{StatusRequest, StatusResponse};
+use lvsmesh_proto::v1::StatusResponse;
 
 use super::ChangeOptions;
 use super::own_edit::OwnEdit;
@@ -64,7 +64,7 @@ impl Wait {
         if until != WaitUntil::NoWorse {
             return Ok(Some(Self { until, baseline: None }));
         }
-        let status = fetch_status(client).await?;
+        let status = client.fetch_status().await?;
         // A pending change may be the cause of the faults, and is confirmed together with this one.
         let baseline = match status.trial.as_ref().filter(|_| !options.is_rollback) {
             Some(pending) => {
@@ -94,7 +94,7 @@ impl Wait {
         let mut old_addresses = None;
         let started_at = Instant::now();
         loop {
-            let status = fetch_status(client).await?;
+            let status = client.fetch_status().await?;
             if status.revision > stands_until {
                 let Some(edit) = edit else {
                     return Err(superseded_error(client, revision, status.revision).await);
@@ -205,12 +205,6 @@ impl Timers {
         }
         if has_timed_out { Step::GiveUp } else { Step::Continue }
     }
-}
-
-async fn fetch_status(client: &Client) -> Result<StatusResponse, Failure> {
-    client
-        .call(StatusRequest::default(), async |control, request| control.status(request).await)
-        .await
 }
 
 /// Returns the VIPs of `revision`, which is 0 before the first document.

@@ -65,9 +65,7 @@ async fn collect_bundle(
     client: &Client,
     timestamp: &str,
 ) -> Result<(String, Vec<BundleFile>, Vec<String>), Failure> {
-    let mut status = client
-        .call(v1::StatusRequest::default(), async |control, request| control.status(request).await)
-        .await?;
+    let mut status = client.fetch_status().await?;
     super::redact_fields::redact_status(&mut status);
     let mut collected = BundleContents::default();
     collected

@@ -130,8 +130,7 @@ async fn collect_node(
         collected.add_file(format!("{folder}/metrics.txt"), response.metrics);
     }
     if is_director {
-        let request = v1::ListIpvsRequest { node: name.clone(), count_connections: false };
-        let table = client.call(request, async |control, request| control.list_ipvs(request).await);
+        let table = client.fetch_ipvs_table(name.clone());
         if let Some(response) =
             collected.ok_or_record(&format!("the IPVS table of {name}"), table.await)
         {

@@ -5,7 +5,6 @@ use serde::Serialize;
 
 use super::merge_director_tables::merge_tables;
 use super::node_selection::{NodeSelection, other_sets_warning, query_all_directors};
-use crate::client::Client;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
@@ -100,7 +99,7 @@ async fn show_table(
 ) -> Result<Outcome, Failure> {
     let (client, format) = (options.client()?, options.format());
     if !selection.all {
-        let response = fetch_table(&client, selection.node.clone()).await?;
+        let response = client.fetch_ipvs_table(selection.node.clone()).await?;
         let warning = other_sets_warning(&selection.node, &response.node, &response.other_sets);
         return format_output(format, &render::in_order(&response), || {
             render::listing(&response, view)
@@ -108,7 +107,7 @@ async fn show_table(
         .map(|text| Outcome::success(text).with_warnings(&warning));
     }
     let (tables, unreachable) =
-        query_all_directors(&client, async |node| fetch_table(&client, node).await).await?;
+        query_all_directors(&client, async |node| client.fetch_ipvs_table(node).await).await?;
     let (merged, differences) = merge_tables(&tables);
     let json = Json {
         merged: render::in_order(&merged),
@@ -116,15 +115,6 @@ async fn show_table(
     };
     let text = format_output(format, &json, || render::listing(&merged, view))?;
     Ok(unreachable.into_output(text, &differences))
-}
-
-/// Fetches the IPVS table of `node`, or of the holder if `node` is empty.
-pub(super) async fn fetch_table(
-    client: &Client,
-    node: String,
-) -> Result<v1::ListIpvsResponse, Failure> {
-    let request = v1::ListIpvsRequest { node, count_connections: false };
-    client.call(request, async |control, request| control.list_ipvs(request).await).await
 }
 
 #[derive(Debug, Serialize)]

@@ -1,7 +1,5 @@
 //! The `--node` and `--all` options of `lvsctl ipvs`, and querying all directors in turn.
 
-use lvsmesh_proto::v1;
-
 use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
@@ -75,9 +73,7 @@ pub(super) async fn query_all_directors<A>(
     client: &Client,
     query: impl AsyncFn(String) -> Result<A, Failure>,
 ) -> Result<(Vec<A>, UnreachableDirectors), Failure> {
-    let status = client
-        .call(v1::StatusRequest::default(), async |control, request| control.status(request).await)
-        .await?;
+    let status = client.fetch_status().await?;
     let directors =
         status.nodes.into_iter().filter(|node| node.is_director()).map(|node| node.name);
     let mut names: Vec<String> = directors.collect();

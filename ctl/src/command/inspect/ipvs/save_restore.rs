@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::list::fetch_table;
 use super::node_selection::other_sets_warning;
 use crate::client::Retry;
 use crate::completion_argument_kinds::Names;
@@ -63,7 +62,7 @@ pub(crate) struct Restore {
 
 impl Save {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        let response = fetch_table(&options.client()?, self.node.clone()).await?;
+        let response = options.client()?.fetch_ipvs_table(self.node.clone()).await?;
         let render::Saved { text: lines, unsaid: unsaved, refused } =
             render::save(&response, self.foreign);
         let json = Json {

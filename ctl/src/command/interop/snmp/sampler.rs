@@ -55,7 +55,8 @@ impl<'a> Sampler<'a> {
         };
         let ipvs = match document.services.as_slice() {
             [] => None,
-            _ => read_ipvs(&client, &node.name).await,
+            // A failure is ignored, because the states are valid without the counters.
+            _ => client.fetch_ipvs_table(node.name.clone()).await.ok().map(|it| it.services),
         };
         self.client = Some(client);
         let sample = Sample { node, document, status: &status, ipvs: ipvs.as_deref() };
@@ -81,11 +82,4 @@ impl<'a> Sampler<'a> {
             None => Err(Failure::new(Exit::NotFound, format!("{name} is not a fleet member"))),
         }
     }
-}
-
-/// Returns `None` after a failure, because the states are valid without the counters.
-async fn read_ipvs(client: &Client, node: &str) -> Option<Vec<v1::IpvsService>> {
-    let request = v1::ListIpvsRequest { node: node.to_owned(), count_connections: false };
-    let response = client.call(request, async |control, request| control.list_ipvs(request).await);
-    Some(response.await.ok()?.services)
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use lvsmesh_core::document::Value;
-use lvsmesh_proto::v1::{DirectorSubnet, StatusRequest};
+use lvsmesh_proto::v1::DirectorSubnet;
 
 use crate::command::changes::submit_revision::ChangeOptions;
 use crate::command::objects::edit_object_fields::{
@@ -92,10 +92,7 @@ impl Add {
 
 /// Asks the fleet for its subnets, and prints which interface has that of `addresses`.
 async fn find_interface(options: &Options, addresses: &[IpAddr]) -> Result<String, Failure> {
-    let status = options
-        .client()?
-        .call(StatusRequest::default(), async |control, request| control.status(request).await)
-        .await?;
+    let status = options.client()?.fetch_status().await?;
     let (interface, description) = choose_interface(&status.subnets, addresses)?;
     print_stderr(&format!("using interface {description}"));
     Ok(interface)

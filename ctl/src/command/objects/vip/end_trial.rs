@@ -8,8 +8,8 @@ use lvsmesh_core::model::Coexist;
 use lvsmesh_proto::v1;
 use tokio::time::{Instant, sleep};
 
+use super::submit_document;
 use super::take::POLL_INTERVAL;
-use super::{fetch_status, submit_document};
 use crate::client::Client;
 use crate::command::changes::get::DesiredState;
 use crate::error::Failure;
@@ -33,7 +33,7 @@ impl EndedTrial {
         group: &str,
     ) -> Result<Self, Failure> {
         let groups = linked_groups(&desired.document, group);
-        let expected_servers = serving_real_servers(&fetch_status(client).await?, &groups);
+        let expected_servers = serving_real_servers(&client.fetch_status().await?, &groups);
         let mut document = desired.document.clone();
         for vip in document.vips.iter_mut().filter(|vip| groups.contains(&vip.name)) {
             vip.trial = false;
@@ -48,7 +48,7 @@ impl EndedTrial {
     pub(super) async fn wait_for_real_servers(&self, client: &Client) -> Result<(), Failure> {
         let deadline = Instant::now() + READINESS_TIMEOUT;
         loop {
-            let status = fetch_status(client).await?;
+            let status = client.fetch_status().await?;
             let mut nodes = status.nodes.iter().filter(|node| node.reachable);
             let is_ready = nodes.all(|node| node.revision >= self.revision && node.converged)
                 && serving_real_servers(&status, &self.groups).is_superset(&self.expected_servers);

@@ -9,7 +9,7 @@ use lvsmesh_proto::v1;
 use tokio::time::{Instant, sleep};
 
 use super::end_trial::EndedTrial;
-use super::{fetch_status, find_router_groups, find_vrrp_group, format_result, submit_coexistence};
+use super::{find_router_groups, find_vrrp_group, format_result, submit_coexistence};
 use crate::client::Client;
 use crate::command::changes::get::{DesiredState, fetch_revision_to_change};
 use crate::error::{Exit, Failure};
@@ -148,7 +148,7 @@ async fn find_risk(client: &Client, group: &str) -> Result<Option<v1::Reason>, F
     let started_at = Instant::now();
     let mut pending_at = started_at;
     loop {
-        let status = fetch_status(client).await?;
+        let status = client.fetch_status().await?;
         let vip = status.vips.iter().find(|it| it.name == group);
         let risk = vip.and_then(|it| it.takeover_risk.as_ref());
         let is_pending = risk.is_some_and(|it| it.kind == "checks-pending");
@@ -198,7 +198,7 @@ async fn poll_status(
     let mut deadline = started_at + timeout;
     loop {
         let requested_at = Instant::now();
-        let status = fetch_status(client).await?;
+        let status = client.fetch_status().await?;
         let group = status.vips.iter().find(|it| it.name == vip.name).cloned();
         let group =
             group.unwrap_or_else(|| v1::VipStatus { name: vip.name.clone(), ..Default::default() });

@@ -27,8 +27,7 @@ struct Json<'a> {
 
 /// Whether the fleet is known to have a director `name` that is no service's real server.
 pub(super) async fn exists(client: &Client, name: &str) -> bool {
-    let request = v1::StatusRequest::default();
-    let status = client.call(request, async |control, request| control.status(request).await).await;
+    let status = client.fetch_status().await;
     status.is_ok_and(|status| {
         status.nodes.iter().any(|it| it.name == name && it.is_director())
             && status.services.iter().flat_map(|it| &it.real_servers).all(|it| it.node != name)
@@ -121,20 +120,14 @@ async fn wait_until_idle(
 ) -> Result<(), Failure> {
     let (started_at, mut last_printed) = (Instant::now(), String::new());
     loop {
-        let status = client
-            .call(v1::StatusRequest::default(), async |control, request| {
-                control.status(request).await
-            })
-            .await;
-        let Some(reason) = status.map_or_else(
-            |_| Some("the status is unavailable".to_owned()),
-            |mut status| {
+        let reason = match client.fetch_status().await {
+            Ok(mut status) => {
                 status.vips.retain(|vip| groups.contains(&vip.name));
                 drain_incomplete_reason(&status, name)
-            },
-        ) else {
-            return Ok(());
+            }
+            Err(_) => Some("the status is unavailable".to_owned()),
         };
+        let Some(reason) = reason else { return Ok(()) };
         if started_at.elapsed() >= timeout {
             let failure = Failure::new(
                 Exit::TimedOut,

@@ -158,9 +158,7 @@ async fn wait_until_converged(
 ) -> Result<(), Failure> {
     let started_at = Instant::now();
     loop {
-        let request = v1::StatusRequest::default();
-        let status =
-            client.call(request, async |control, request| control.status(request).await).await?;
+        let status = client.fetch_status().await?;
         let node_status = status.nodes.iter().find(|status| status.name == node);
         match node_status {
             None => {

@@ -176,10 +176,7 @@ async fn count_fleet_connections(
     services: &[v1::IpvsService],
     unknown_directors: &mut UnknownDirectors,
 ) -> Option<Remaining> {
-    let status = client
-        .call(v1::StatusRequest::default(), async |control, request| control.status(request).await)
-        .await
-        .ok()?;
+    let status = client.fetch_status().await.ok()?;
     let groups: Vec<&v1::RoutedStatus> = status.vips.iter().flat_map(|vip| &vip.routed).collect();
     let routed: BTreeSet<&String> = groups.iter().flat_map(|it| &it.ipvs_services).collect();
     let destinations = drained_destinations(&status, drained);

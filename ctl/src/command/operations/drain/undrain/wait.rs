@@ -61,7 +61,7 @@ impl Waiter {
     ) -> Result<(), Failure> {
         self.poll(target, "`lvsctl explain SERVICE` shows what decides its weight", async || {
             let mut explanations = Vec::new();
-            let status = fetch_status(client).await?;
+            let status = client.fetch_status().await?;
             for candidate in
                 status.services.iter().filter(|it| service.is_empty() || it.name == service)
             {
@@ -84,7 +84,7 @@ impl Waiter {
         name: &str,
     ) -> Result<(), Failure> {
         self.poll(name, "it is no longer drained; see `lvsctl status`", async || {
-            let obstacle = director_obstacle(&fetch_status(client).await?, name);
+            let obstacle = director_obstacle(&client.fetch_status().await?, name);
             Ok(obstacle.map_or(Progress::Done(()), Progress::Waiting))
         })
         .await
@@ -121,11 +121,6 @@ impl Waiter {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
-}
-
-async fn fetch_status(client: &Client) -> Result<v1::StatusResponse, Failure> {
-    let request = v1::StatusRequest::default();
-    client.call(request, async |control, request| control.status(request).await).await
 }
 
 /// Returns the addresses of the real servers of `service` that `target` names.
