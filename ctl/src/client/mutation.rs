@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::control_client::ControlClient;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -70,6 +71,16 @@ impl Client {
             Some(unsettled) => unknown_outcome(unsettled, failure),
             None => failure,
         })
+    }
+
+    /// Submits a document. The request's ID and `dry_run` decide whether it may be repeated.
+    pub(crate) async fn apply(
+        &self,
+        request: v1::ApplyRequest,
+    ) -> Result<v1::ApplyResponse, Failure> {
+        let retry = Retry::for_request_id(&request.request_id).unless_dry_run(request.dry_run);
+        self.call_mutating(retry, request, async |control, request| control.apply(request).await)
+            .await
     }
 
     /// Tries each endpoint once. Stores the first attempt whose outcome is unknown in `unsettled`.

@@ -11,7 +11,7 @@ use lvsmesh_proto::v1;
 
 use super::get::call_get_fresh;
 use super::submit_revision::{self, RunMode};
-use crate::client::{Client, Retry};
+use crate::client::Client;
 use crate::command::consent::{self, shortened};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -192,7 +192,7 @@ async fn restore_snapshot(
         request_id: submit_revision::new_request_id(),
         drain_ms: None,
     };
-    let mut preview = call_apply(client, request.clone()).await?;
+    let mut preview = client.apply(request.clone()).await?;
     let interventions = Interventions::of(&backup);
     let is_empty_fleet = current.revision == 0;
     let notes = interventions.notes(is_empty_fleet);
@@ -226,23 +226,13 @@ async fn restore_snapshot(
     if is_empty_fleet {
         interventions.restore(client).await?;
     }
-    let mut response = call_apply(client, v1::ApplyRequest { dry_run: false, ..request }).await?;
+    let mut response = client.apply(v1::ApplyRequest { dry_run: false, ..request }).await?;
     response.warnings.extend(notes);
     let text =
         format_output(format, &submit_revision::result_json(&response, RunMode::Commit), || {
             submit_revision::render_result(&response, RunMode::Commit)
         })?;
     Ok(Outcome::success(text))
-}
-
-async fn call_apply(
-    client: &Client,
-    request: v1::ApplyRequest,
-) -> Result<v1::ApplyResponse, Failure> {
-    let retry = Retry::for_request_id(&request.request_id).unless_dry_run(request.dry_run);
-    client
-        .call_mutating(retry, request, async |control, request| control.apply(request).await)
-        .await
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use lvsmesh_proto::v1;
 
 use super::edit_object_fields::{Remove, Set, VIP};
 use super::key_help::key_help;
-use crate::client::{Client, Retry};
+use crate::client::Client;
 use crate::command::changes::get::{DesiredState, fetch_latest_revision, fetch_revision_to_change};
 use crate::command::changes::placeholders;
 use crate::command::changes::submit_revision::{local_author, new_request_id};
@@ -131,7 +131,6 @@ async fn submit_document(
     message: String,
 ) -> Result<v1::ApplyResponse, Failure> {
     placeholders::refuse(client, document).await?;
-    let id = new_request_id();
     let request = v1::ApplyRequest {
         document: Some(v1::Document::from(document)),
         // Do not overwrite a concurrent change.
@@ -139,14 +138,10 @@ async fn submit_document(
         message,
         unverified_author: local_author(),
         dry_run: false,
-        request_id: id.clone(),
+        request_id: new_request_id(),
         drain_ms: None,
     };
-    client
-        .call_mutating(Retry::for_request_id(&id), request, async |control, request| {
-            control.apply(request).await
-        })
-        .await
+    client.apply(request).await
 }
 
 fn format_result(

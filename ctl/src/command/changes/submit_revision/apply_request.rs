@@ -132,16 +132,13 @@ impl ChangeRequest {
             message: self.change_options.message,
             unverified_author: local_author(),
             dry_run: self.change_options.dry_run,
-            request_id: id.clone(),
+            request_id: id,
         };
         check_request_len(&request)?;
-        let retry = Retry::for_request_id(&id).unless_dry_run(request.dry_run);
         let Some(confirm_within) = confirm_within else {
-            let response = client.call_mutating(retry, request, async |control, request| {
-                control.apply(request).await
-            });
-            return Ok((response.await?, None));
+            return Ok((client.apply(request).await?, None));
         };
+        let retry = Retry::for_request_id(&request.request_id).unless_dry_run(request.dry_run);
         let confirm_within_ms = u64::try_from(confirm_within.as_millis()).unwrap_or(u64::MAX);
         let request = v1::ApplyOnTrialRequest { change: Some(request), confirm_within_ms };
         let response = client
