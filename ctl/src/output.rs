@@ -12,6 +12,10 @@ use crate::error::{Exit, Failure};
 use crate::render::colour::prepare_for_output;
 use jsonpath::JsonPath;
 
+/// Warning for a document that may be outdated, because the Raft leader did not confirm the read.
+pub(crate) const STALE_WARNING: &str =
+    "warning: the leader is unreachable; a newer revision may exist\n";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
     /// Human-readable; may change between versions.
@@ -69,8 +73,23 @@ impl Outcome {
         self
     }
 
+    /// Appends [`STALE_WARNING`] to the standard error output if `is_stale`.
+    pub(crate) fn with_stale_warning(mut self, is_stale: bool) -> Self {
+        self.stderr.extend(is_stale.then_some(STALE_WARNING));
+        self
+    }
+
+    /// Appends `failure` to the standard error output, and takes its exit code.
+    pub(crate) fn with_failure(self, failure: &Failure) -> Self {
+        Self { stderr: self.stderr + &failure.render(), exit_code: failure.exit_code, ..self }
+    }
+
     pub(crate) fn with_exit_code(self, exit_code: Exit) -> Self {
         Self { exit_code, ..self }
+    }
+
+    pub(crate) fn with_exit_code_if(self, condition: bool, exit_code: Exit) -> Self {
+        if condition { self.with_exit_code(exit_code) } else { self }
     }
 }
 

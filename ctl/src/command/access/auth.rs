@@ -60,10 +60,9 @@ impl Auth {
                         .with_hint("`lvsctl auth can-i --list` lists the commands")
                 })?;
                 let access = verb.check_access(&fetch_identity(options).await?.permissions);
-                let exit = if access.allowed { Exit::Success } else { Exit::Failed };
                 let text =
                     format_output(options.format(), &access, || format!("{}\n", access.summary()))?;
-                Ok(Outcome::success(text).with_exit_code(exit))
+                Ok(Outcome::success(text).with_exit_code_if(!access.allowed, Exit::Failed))
             }
         }
     }

@@ -9,7 +9,6 @@ use rcgen::{CertificateParams, KeyPair};
 use serde::Serialize;
 
 use crate::client::{Client, Retry};
-use crate::command::changes::get::STALE_WARNING;
 use crate::completion_argument_kinds::Names;
 use crate::config::file::ConfigFile;
 use crate::error::{Exit, Failure};
@@ -171,8 +170,7 @@ async fn list_operators(client: &Client, format: Format) -> Result<Outcome, Fail
     let text = format_output(format, &response.operators, || {
         render::operator_certificates::render_table(&response.operators)
     })?;
-    let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
-    Ok(Outcome { stderr, ..Outcome::success(text) })
+    Ok(Outcome::success(text).with_stale_warning(response.stale))
 }
 
 async fn revoke_operator(

@@ -8,7 +8,6 @@ use serde::Serialize;
 
 use super::operator::parse_lifetime;
 use crate::client::{Client, Retry};
-use crate::command::changes::get::STALE_WARNING;
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
@@ -101,8 +100,7 @@ async fn list_tokens(client: &Client, format: Format) -> Result<Outcome, Failure
         client.call(request, async |control, request| control.list_tokens(request).await).await?;
     let text =
         format_output(format, &response.tokens, || render::token::render_table(&response.tokens))?;
-    let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
-    Ok(Outcome { stderr, ..Outcome::success(text) })
+    Ok(Outcome::success(text).with_stale_warning(response.stale))
 }
 
 async fn revoke_token(client: &Client, format: Format, id: String) -> Result<Outcome, Failure> {

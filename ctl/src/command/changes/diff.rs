@@ -116,8 +116,8 @@ async fn diff_kernels(node: String, options: &Options) -> Result<Outcome, Failur
     let is_in_sync = |node: &v1::PlannedNode| {
         node.count == 0 && node.withheld.is_empty() && node.fault.is_empty()
     };
-    let exit = if nodes.iter().all(is_in_sync) { Exit::Success } else { Exit::ChangesPending };
-    Ok(Outcome::success(text).with_exit_code(exit))
+    Ok(Outcome::success(text)
+        .with_exit_code_if(!nodes.iter().all(is_in_sync), Exit::ChangesPending))
 }
 
 fn render_changes(from: &str, to: &str, changes: &[String]) -> String {

@@ -11,7 +11,7 @@ use crate::command::inspect::watch::WatchOption;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Format, Outcome, format_output, to_yaml};
+use crate::output::{Format, Outcome, STALE_WARNING, format_output, to_yaml};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -92,10 +92,6 @@ impl Get {
         self.watch_option.run_or_watch(options, fetch_and_render).await
     }
 }
-
-/// Warning for a document that may be outdated, because the Raft leader did not confirm the read.
-pub(crate) const STALE_WARNING: &str =
-    "warning: the leader is unreachable; a newer revision may exist\n";
 
 /// Calls the `Get` RPC. Revision 0 is the latest.
 async fn call_get(client: &Client, revision: u64) -> Result<v1::GetResponse, Failure> {
@@ -208,7 +204,6 @@ fn render_document(
     let v1::GetResponse { revision, document, stale, standing, .. } = response;
     let document = decode_document(revision, document)?;
     let tree = select(document::encode(&document))?;
-    let warning = if stale { STALE_WARNING } else { "" };
     // `apply` checks the line `revision N`, but going back to a chosen revision is meant to undo the later ones.
     let title = if is_chosen_revision { "copy of revision" } else { "revision" };
     let header = |prefix: &str| {
@@ -224,7 +219,7 @@ fn render_document(
         }
         Format::Json => (format_output(Format::Json, &Tree(&tree), String::new)?, header("")),
     };
-    Ok(Outcome { stderr: format!("{note}{warning}"), ..Outcome::success(text) })
+    Ok(Outcome { stderr: note, ..Outcome::success(text) }.with_stale_warning(stale))
 }
 
 /// Whether `c` is a Unicode separator that some YAML parsers treat as a line break.

@@ -5,7 +5,6 @@ mod filter;
 use clap::builder::ArgPredicate;
 use lvsmesh_proto::v1;
 
-use super::get::STALE_WARNING;
 use crate::client::Client;
 use crate::command::inspect::watch::WatchOption;
 use crate::command::time_range::TimeRange;
@@ -79,8 +78,7 @@ impl History {
             let revisions = response.revisions.iter().take(max_entries).map(|it| it.timed());
             format_output(format, &revisions.collect::<Vec<_>>(), table)?
         };
-        let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
-        Ok(Outcome { stderr, ..Outcome::success(text) })
+        Ok(Outcome::success(text).with_stale_warning(response.stale))
     }
 
     /// Fetches the history. With a filter, fetches all of it and filters on the client.

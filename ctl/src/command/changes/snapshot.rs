@@ -206,11 +206,9 @@ async fn restore_snapshot(
         )?;
         // The result of an unchanged document shows no warnings.
         let unshown = if pending { &[][..] } else { &notes };
-        return Ok(Outcome::success(text).with_warnings(unshown).with_exit_code(if pending {
-            Exit::ChangesPending
-        } else {
-            Exit::Success
-        }));
+        return Ok(Outcome::success(text)
+            .with_warnings(unshown)
+            .with_exit_code_if(pending, Exit::ChangesPending));
     }
     if !args.yes {
         let harm = format!(

@@ -113,24 +113,16 @@ impl ChangeRequest {
                 (_, false) => response.revision.saturating_sub(1),
             };
             if let Err(failure) = wait.run(client, base, response.revision, edit).await {
-                return Ok(failed_after_commit(stdout, &failure));
+                return Ok(Outcome::success(stdout).with_failure(&failure));
             }
         }
         if let Some(time) = drain_time.filter(|_| !dry_run)
             && let Err(failure) = drain::wait(client, &response, time).await
         {
-            return Ok(failed_after_commit(stdout, &failure));
+            return Ok(Outcome::success(stdout).with_failure(&failure));
         }
-        Ok(Outcome::success(stdout).with_exit_code(if pending {
-            Exit::ChangesPending
-        } else {
-            Exit::Success
-        }))
+        Ok(Outcome::success(stdout).with_exit_code_if(pending, Exit::ChangesPending))
     }
-}
-
-pub(crate) fn failed_after_commit(stdout: String, failure: &Failure) -> Outcome {
-    Outcome { stdout, stderr: failure.render(), exit_code: failure.exit_code }
 }
 
 pub(crate) fn render_result(response: &v1::ApplyResponse, mode: RunMode) -> String {

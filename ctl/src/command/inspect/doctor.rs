@@ -53,11 +53,7 @@ impl Doctor {
             render::render_findings(&reports)
         })?;
         let healthy = reports.iter().all(|report| report.findings.is_empty());
-        Ok(Outcome::success(text).with_exit_code(if healthy {
-            Exit::Success
-        } else {
-            Exit::Degraded
-        }))
+        Ok(Outcome::success(text).with_exit_code_if(!healthy, Exit::Degraded))
     }
 
     /// Runs `lvs-agent doctor`, because the agent binary has the code to inspect the kernel.

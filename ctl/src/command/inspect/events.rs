@@ -11,7 +11,6 @@ use tokio_stream::StreamExt as _;
 
 use super::watch::{StaleNotice, is_transient};
 use crate::client::Client;
-use crate::command::changes::get::STALE_WARNING;
 use crate::command::time_range::TimeRange;
 use crate::error::Failure;
 use crate::options::Options;
@@ -74,8 +73,7 @@ impl Events {
                 (true, true) => format!("no events{}\n", self.range.message_suffix()),
                 (false, _) => render::events::render_events(&events, format.is_wide()),
             })?;
-        let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
-        Ok(Outcome { stderr, ..Outcome::success(text) })
+        Ok(Outcome::success(text).with_stale_warning(response.stale))
     }
 }
 

@@ -47,13 +47,7 @@ impl Probe {
                 "nothing could be tested: a probe needs a single TCP port and a second machine\n";
         }
         let passed = stderr.is_empty() && response.paths.iter().all(|it| it.failed_hop.is_empty());
-        let outcome = Outcome::success(format_output(options.format(), &response, || {
-            render_table(&response.paths)
-        })?);
-        Ok(Outcome {
-            stderr,
-            exit_code: if passed { Exit::Success } else { Exit::Degraded },
-            ..outcome
-        })
+        let text = format_output(options.format(), &response, || render_table(&response.paths))?;
+        Ok(Outcome { stderr, ..Outcome::success(text) }.with_exit_code_if(!passed, Exit::Degraded))
     }
 }

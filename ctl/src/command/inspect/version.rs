@@ -35,9 +35,7 @@ impl Version {
         Ok(match result {
             Ok(_) => outcome,
             // Print lvsctl's own version even if no agent responds.
-            Err(failure) => {
-                Outcome { stderr: failure.render(), exit_code: failure.exit_code, ..outcome }
-            }
+            Err(failure) => outcome.with_failure(&failure),
         })
     }
 }

@@ -5,10 +5,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use crate::client::Client;
-use crate::command::changes::get::STALE_WARNING;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Format, Outcome, print_stderr, write_stdout_with_prefix};
+use crate::output::{Format, Outcome, STALE_WARNING, print_stderr, write_stdout_with_prefix};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

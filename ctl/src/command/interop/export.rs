@@ -129,8 +129,7 @@ fn render_export(
         let names = Vec::from_iter(omitted_services).join(", ");
         let message = format!("the export would not serve these services: {names}");
         if let Some(failure) = export.source().strictness.failure(message) {
-            outcome.stderr += &failure.render();
-            outcome.exit_code = failure.exit_code;
+            outcome = outcome.with_failure(&failure);
         }
     }
     Ok(outcome)

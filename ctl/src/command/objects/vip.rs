@@ -175,7 +175,7 @@ async fn show_status(
         return Ok(outcome);
     }
     let failure = Failure::new(Exit::NoQuorum, no_quorum_message(&status));
-    Ok(Outcome { stderr: failure.render(), exit_code: Exit::NoQuorum, ..outcome })
+    Ok(outcome.with_failure(&failure))
 }
 
 /// Fails if the document has no VIP group named `group`.

@@ -139,11 +139,8 @@ async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<O
         let standbys: Vec<&str> = standbys.map(|it| it.name.as_str()).collect();
         warnings.extend(connection_loss::warnings(client, &sets, name, &standbys).await);
     }
-    Ok(Outcome::success(text).with_warnings(&warnings).with_exit_code(if reason.is_empty() {
-        Exit::Success
-    } else {
-        Exit::Degraded
-    }))
+    let outcome = Outcome::success(text).with_warnings(&warnings);
+    Ok(outcome.with_exit_code_if(!reason.is_empty(), Exit::Degraded))
 }
 
 fn harm_of_declaring_down(status: &v1::StatusResponse, name: &str) -> (String, Vec<String>) {

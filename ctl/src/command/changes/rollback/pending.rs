@@ -3,9 +3,7 @@
 use lvsmesh_proto::v1;
 
 use crate::client::{Client, Retry};
-use crate::command::changes::submit_revision::{
-    ChangeOptions, Wait, failed_after_commit, local_author, new_request_id,
-};
+use crate::command::changes::submit_revision::{ChangeOptions, Wait, local_author, new_request_id};
 use crate::error::Failure;
 use crate::output::{Format, Outcome, format_output};
 
@@ -27,7 +25,7 @@ pub(super) async fn roll_back(
     if let Some(wait) = wait.filter(|_| response.rolled_back)
         && let Err(failure) = wait.run(client, revision, response.revision, None).await
     {
-        return Ok(failed_after_commit(stdout, &failure));
+        return Ok(Outcome::success(stdout).with_failure(&failure));
     }
     Ok(Outcome::success(stdout))
 }

@@ -105,8 +105,7 @@ fn report_incomplete<'a>(
             "the output is incomplete: {} could not read its whole connection table within the time limit",
             response.node
         );
-        outcome.stderr += &Failure::new(Exit::Failed, message).render();
-        outcome.exit_code = Exit::Failed;
+        outcome = outcome.with_failure(&Failure::new(Exit::Failed, message));
     }
     outcome
 }

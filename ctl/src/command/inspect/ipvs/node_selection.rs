@@ -57,7 +57,7 @@ impl UnreachableDirectors {
                     "some directors are unreachable; the output is incomplete",
                 )
             };
-            return Outcome { stderr: failure.render(), exit_code: failure.exit_code, ..outcome };
+            return outcome.with_failure(&failure);
         }
         let stderr = notes.iter().map(|note| format!("note: {note}\n")).collect();
         Outcome { stderr, ..outcome }

@@ -93,11 +93,7 @@ impl Save {
                 "these real servers cannot be expressed as ipvsadm options, and were not saved",
             )
         };
-        Ok(Outcome {
-            stderr: outcome.stderr.clone() + &failure.render(),
-            exit_code: failure.exit_code,
-            ..outcome
-        })
+        Ok(outcome.with_failure(&failure))
     }
 }
 
@@ -130,11 +126,7 @@ impl Restore {
                 )
         })?;
         let pending = dry_run && !response.operations.is_empty();
-        let outcome = Outcome::success(text).with_exit_code(if pending {
-            Exit::ChangesPending
-        } else {
-            Exit::Success
-        });
+        let outcome = Outcome::success(text).with_exit_code_if(pending, Exit::ChangesPending);
         let details: Vec<String> = [response.failed, response.kept].concat();
         if details.is_empty() {
             return Ok(outcome);
@@ -143,7 +135,7 @@ impl Restore {
             details,
             ..Failure::new(Exit::Failed, "the kernel still differs from the file")
         };
-        Ok(Outcome { stderr: failure.render(), exit_code: failure.exit_code, ..outcome })
+        Ok(outcome.with_failure(&failure))
     }
 }
 
