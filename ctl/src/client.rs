@@ -249,7 +249,7 @@ impl Client {
             });
         }
         was_never_sent(status)
-            .then(|| Failure::new(Exit::Failed, format!("{endpoint}: closed the connection")))
+            .then(|| Failure::failed(format!("{endpoint}: closed the connection")))
     }
 
     /// Builds the error for unreachable endpoints, with a specific hint if all of them are local sockets.
@@ -360,10 +360,8 @@ fn merge_connect_errors(mut unreachable: Vec<Failure>) -> Failure {
         1 => {
             Failure::new(exit, format!("cannot reach an agent: {}", unreachable.remove(0).message))
         }
-        count => Failure {
-            details: unreachable.into_iter().map(|failure| failure.message).collect(),
-            ..Failure::new(exit, format!("cannot reach any of {count} agents"))
-        },
+        count => Failure::new(exit, format!("cannot reach any of {count} agents"))
+            .with_details(unreachable.into_iter().map(|failure| failure.message).collect()),
     };
     failure.with_hint(hint)
 }

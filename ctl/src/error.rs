@@ -79,8 +79,16 @@ impl Failure {
         Self { lacks_quorum: true, ..Self::new(Exit::NoQuorum, message) }
     }
 
+    pub(crate) fn failed(message: impl Into<String>) -> Self {
+        Self::new(Exit::Failed, message)
+    }
+
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::new(Exit::Usage, message)
+    }
+
+    pub(crate) fn with_details(self, details: Vec<String>) -> Self {
+        Self { details, ..self }
     }
 
     pub(crate) fn with_hint(self, hint: impl Into<String>) -> Self {
@@ -101,10 +109,7 @@ impl Failure {
         if faults.len() > MAX_SHOWN_FAULTS {
             details.push(format!("and {} more", faults.len() - MAX_SHOWN_FAULTS));
         }
-        Self {
-            details,
-            ..Self::new(Exit::Failed, format!("{name} has {count}; nothing was changed"))
-        }
+        Self { details, ..Self::failed(format!("{name} has {count}; nothing was changed")) }
     }
 
     /// Converts a gRPC error status, including lvsmesh's trailers.

@@ -32,7 +32,7 @@ use clap::CommandFactory as _;
 use tracing::Instrument as _;
 
 use crate::args::Args;
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::output::Outcome;
 
 pub use crate::completion_shells::Shell;
@@ -92,7 +92,7 @@ pub fn main() -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let result = match runtime {
         Ok(runtime) => runtime.block_on(run(args, &name)),
-        Err(error) => Err(Failure::new(Exit::Failed, format!("cannot start: {error}"))),
+        Err(error) => Err(Failure::failed(format!("cannot start: {error}"))),
     };
     ExitCode::from(print_result(result))
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use lvsmesh_common::text::{self, Text};
 use lvsmesh_core::document::{Draft, Value};
 
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 
 /// What a file says about the revision that it was copied from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,15 +35,14 @@ pub(crate) fn read_with_origin(path: &Path) -> Result<(Draft, FileOrigin), Failu
     if !matches!(parsed, Ok(Value::Map(_)))
         && let Some((description, command)) = detect_foreign_format(&text)
     {
-        return Err(Failure::new(
-            Exit::Failed,
-            format!("{name} is not an lvsmesh document, but {description}"),
-        )
+        return Err(Failure::failed(format!(
+            "{name} is not an lvsmesh document, but {description}"
+        ))
         .with_hint(format!("convert it with `lvsctl import {command} FILE`")));
     }
-    let tree = parsed.map_err(|fault| Failure::new(Exit::Failed, fault.format_for_file(&name)))?;
+    let tree = parsed.map_err(|fault| Failure::failed(fault.format_for_file(&name)))?;
     if tree == Value::Null {
-        return Err(Failure::new(Exit::Failed, format!("{name} contains no document")));
+        return Err(Failure::failed(format!("{name} contains no document")));
     }
     let draft = Draft::read(&tree).map_err(|faults| Failure::from_faults(&name, &faults))?;
     Ok((draft, FileOrigin::of(text.as_str())))
@@ -58,7 +57,7 @@ pub(crate) fn read_text(path: &Path) -> Result<(String, Text), Failure> {
     };
     match text {
         Ok(text) => Ok((name, text)),
-        Err(error) => Err(Failure::new(Exit::Failed, format!("cannot read {name}: {error}"))),
+        Err(error) => Err(Failure::failed(format!("cannot read {name}: {error}"))),
     }
 }
 

@@ -135,23 +135,23 @@ pub(crate) fn write_stdout_with_prefix(prefix: &str, text: &str) -> Result<bool,
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(Failure::new(Exit::Failed, format!("cannot write to stdout: {error}"))),
+        Err(error) => Err(Failure::failed(format!("cannot write to stdout: {error}"))),
     }
 }
 
 pub(crate) fn to_json(value: &impl Serialize) -> Result<String, Failure> {
     serde_json::to_string_pretty(value)
         .map(|text| text + "\n")
-        .map_err(|error| Failure::new(Exit::Failed, format!("cannot write JSON: {error}")))
+        .map_err(|error| Failure::failed(format!("cannot write JSON: {error}")))
 }
 
 pub(crate) fn to_json_line(value: &impl Serialize) -> Result<String, Failure> {
     serde_json::to_string(value)
         .map(|text| text + "\n")
-        .map_err(|error| Failure::new(Exit::Failed, format!("cannot write JSON: {error}")))
+        .map_err(|error| Failure::failed(format!("cannot write JSON: {error}")))
 }
 
 pub(crate) fn to_yaml(value: &impl Serialize) -> Result<String, Failure> {
     lvsmesh_common::tree::yaml(value)
-        .map_err(|error| Failure::new(Exit::Failed, format!("cannot write YAML: {error}")))
+        .map_err(|error| Failure::failed(format!("cannot write YAML: {error}")))
 }

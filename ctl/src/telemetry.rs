@@ -19,7 +19,7 @@ use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::output::print_stderr;
 
 const TRACEPARENT_ENV: &str = "TRACEPARENT";
@@ -39,7 +39,7 @@ pub(crate) fn start() -> Result<Telemetry, Failure> {
     let env_var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let traceparent = env_var(TRACEPARENT_ENV);
     let endpoint = Endpoint::find(Signal::Traces, None, env_var)
-        .map_err(|error| Failure::new(Exit::Failed, format!("cannot export traces: {error}")))?;
+        .map_err(|error| Failure::failed(format!("cannot export traces: {error}")))?;
     if endpoint.is_none() && traceparent.is_none() {
         return Ok(Telemetry { tracing: None, traceparent });
     }
@@ -51,9 +51,9 @@ pub(crate) fn start() -> Result<Telemetry, Failure> {
     let sampler = exports.environment.sampler();
     let mut traces = SdkTracerProvider::builder().with_resource(resource).with_sampler(sampler);
     if let Some(endpoint) = endpoint {
-        let processor = exports.spans(&endpoint).map_err(|error| {
-            Failure::new(Exit::Failed, format!("cannot export to {endpoint}: {error}"))
-        })?;
+        let processor = exports
+            .spans(&endpoint)
+            .map_err(|error| Failure::failed(format!("cannot export to {endpoint}: {error}")))?;
         traces = traces.with_span_processor(processor);
     }
     for warning in exports.environment.take_warnings() {
@@ -67,7 +67,7 @@ pub(crate) fn start() -> Result<Telemetry, Failure> {
     tracing_subscriber::registry()
         .with(layer)
         .try_init()
-        .map_err(|error| Failure::new(Exit::Failed, format!("cannot start tracing: {error}")))?;
+        .map_err(|error| Failure::failed(format!("cannot start tracing: {error}")))?;
     Ok(Telemetry { tracing: Some((traces, exports)), traceparent })
 }
 

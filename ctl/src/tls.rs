@@ -15,7 +15,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 use x509_parser::extensions::GeneralName;
 use x509_parser::time::ASN1Time;
 
-use crate::error::{Exit, Failure, tls_error_message};
+use crate::error::{Failure, tls_error_message};
 
 /// The TLS server name in every agent's certificate. It is the same in all fleets, which differ by their CA.
 const SERVER_NAME: &str = "lvsmesh";
@@ -100,12 +100,12 @@ impl Certificates {
         let read = |pem: &Pem| match pem {
             Pem::Text(text) => Ok(text.clone().into_bytes()),
             Pem::File(path) => std::fs::read(path).map_err(|error| {
-                Failure::new(Exit::Failed, format!("cannot read {}: {error}", path.display()))
+                Failure::failed(format!("cannot read {}: {error}", path.display()))
             }),
         };
         let read = |pem: &Pem| match read(pem)? {
             bytes if bytes.trim_ascii().is_empty() => {
-                Err(Failure::new(Exit::Failed, format!("{pem:?} is empty: expected PEM")))
+                Err(Failure::failed(format!("{pem:?} is empty: expected PEM")))
             }
             bytes => Ok(bytes),
         };

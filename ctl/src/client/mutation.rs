@@ -125,6 +125,5 @@ fn unknown_outcome(unsettled: Failure, last: Failure) -> Failure {
     if unsettled.exit_code == Exit::TimedOut {
         hint += "; --timeout sets how long to wait";
     }
-    Failure { details: Vec::from_iter(details), ..Failure::new(Exit::TimedOut, message) }
-        .with_hint(hint)
+    Failure::new(Exit::TimedOut, message).with_details(Vec::from_iter(details)).with_hint(hint)
 }

@@ -3,7 +3,7 @@
 use lvsmesh_common::consent::{self, Refusal};
 use lvsmesh_core::model::text::printable;
 
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 
 /// Maximum number of lines of one kind that a question or an error lists.
 const MAX_LISTED: usize = 20;
@@ -13,12 +13,10 @@ pub(super) fn require(harm: &str, details: &[String]) -> Result<(), Failure> {
     let details: Vec<String> = details.iter().map(|line| printable(line, &[])).collect();
     let listed: String = details.iter().map(|line| format!("  {line}\n")).collect();
     consent::ask(&format!("warning: {harm}\n{listed}Continue?")).map_err(|refusal| match refusal {
-        Refusal::Declined => Failure::new(Exit::Failed, "nothing was changed"),
-        Refusal::CannotAsk => Failure {
-            details,
-            ..Failure::new(Exit::Failed, format!("{harm}; nothing was changed"))
-                .with_hint("if that is intended, add --yes")
-        },
+        Refusal::Declined => Failure::failed("nothing was changed"),
+        Refusal::CannotAsk => Failure::failed(format!("{harm}; nothing was changed"))
+            .with_hint("if that is intended, add --yes")
+            .with_details(details),
     })
 }
 

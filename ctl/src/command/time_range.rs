@@ -8,7 +8,7 @@ use jiff::fmt::temporal::Pieces;
 use jiff::tz::{Offset, TimeZone};
 
 use super::duration::parse_duration_with_days;
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::render;
 
 /// Limits a listing to a period. Both ends are in Unix milliseconds.
@@ -33,8 +33,7 @@ impl TimeRange {
         };
         let message =
             format!("--since {} is after --until {}", render::time(since), render::time(until));
-        Err(Failure::new(Exit::Usage, message)
-            .with_hint("a time of day means today; try \"yesterday 23:00\""))
+        Err(Failure::usage(message).with_hint("a time of day means today; try \"yesterday 23:00\""))
     }
 
     pub(super) const fn is_limited(self) -> bool {

@@ -115,5 +115,5 @@ impl Contexts {
 }
 
 fn io_failure(action: &str, path: &Path, error: &io::Error) -> Failure {
-    Failure::new(Exit::Failed, format!("cannot {action} {}: {error}", path.display()))
+    Failure::failed(format!("cannot {action} {}: {error}", path.display()))
 }

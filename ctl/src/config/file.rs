@@ -8,7 +8,7 @@ use lvsmesh_core::document::reading::{At, Faults, Map, boolean, list, string};
 use lvsmesh_core::document::{Key, Kind};
 use lvsmesh_core::document::{Object, Value};
 
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::tls::Pem;
 
 const SCHEMA: Object = Object {
@@ -49,7 +49,7 @@ impl ConfigFile {
         match text::file(path) {
             Ok(text) => Self::parse(&name, &text).map(Some),
             Err(error) if error.is_missing() => Ok(None),
-            Err(error) => Err(Failure::new(Exit::Failed, format!("cannot read {name}: {error}"))),
+            Err(error) => Err(Failure::failed(format!("cannot read {name}: {error}"))),
         }
     }
 
@@ -87,7 +87,7 @@ impl ConfigFile {
             return Ok(file);
         }
         let details = faults.0.iter().map(ToString::to_string).collect();
-        Err(Failure { details, ..Failure::usage(format!("invalid {name}")) })
+        Err(Failure::usage(format!("invalid {name}")).with_details(details))
     }
 
     /// Serializes the configuration as a login file.

@@ -1,4 +1,5 @@
 use super::*;
+use crate::error::Exit;
 
 fn text_value(value: &str) -> Value {
     Value::Text(value.into())

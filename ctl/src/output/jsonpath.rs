@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 
 /// A template of literal text and JSONPath queries in braces.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,8 +44,7 @@ impl JsonPath {
 
     /// Evaluates the template against a JSON text.
     pub(crate) fn evaluate(&self, json: &str) -> Result<String, Failure> {
-        let parse_error =
-            |error| Failure::new(Exit::Failed, format!("cannot parse the response: {error}"));
+        let parse_error = |error| Failure::failed(format!("cannot parse the response: {error}"));
         let root: Value = serde_json::from_str(json).map_err(parse_error)?;
         let mut text = String::new();
         for segment in &self.0 {

@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::completion_argument_kinds::Names;
 use crate::config::contexts::Contexts;
 use crate::config::file::ConfigFile;
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
 use crate::render;
@@ -32,7 +32,7 @@ pub(crate) enum Context {
 /// Returns the contexts in the current user's home directory.
 pub(crate) fn user_contexts() -> Result<Contexts, Failure> {
     let home = crate::config::home_directory();
-    let no_home_error = || Failure::new(Exit::Failed, "cannot store contexts: HOME is not set");
+    let no_home_error = || Failure::failed("cannot store contexts: HOME is not set");
     home.as_deref().map(Contexts::in_home).ok_or_else(no_home_error)
 }
 

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::context;
 use crate::config::contexts::DEFAULT_CONTEXT;
 use crate::config::file::ConfigFile;
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::manifest;
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
@@ -34,12 +34,9 @@ impl Login {
         let (source, text) = manifest::read_text(&self.file)?;
         let file = ConfigFile::parse(&source, &text)?;
         let invalid_file = |reason: &str| {
-            Failure::new(
-                Exit::Failed,
-                format!(
-                    "{source} is not a credentials file from `lvsctl operator create`: {reason}"
-                ),
-            )
+            Failure::failed(format!(
+                "{source} is not a credentials file from `lvsctl operator create`: {reason}"
+            ))
             .with_hint(
                 "create one with `lvsctl operator create NAME --role ROLE`, as root on a director",
             )
@@ -70,13 +67,13 @@ impl Login {
             let reason = format!(
                 "context `{name}` belongs to operator {old_operator}, but {source} is a login for operator {new_operator}"
             );
-            return Err(Failure::new(Exit::Failed, reason).with_hint(format!(
+            return Err(Failure::failed(reason).with_hint(format!(
                 "use --as to keep both, or delete the existing context and its key with `lvsctl context remove {name}`"
             )));
         }
         if existing.is_some_and(|existing| existing.ca != file.ca) {
             let reason = format!("context `{name}` belongs to another fleet, or to an older CA");
-            return Err(Failure::new(Exit::Failed, reason).with_hint(format!(
+            return Err(Failure::failed(reason).with_hint(format!(
                 "use --as to keep both, or delete the existing context with `lvsctl context remove {name}`"
             )));
         }

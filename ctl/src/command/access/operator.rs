@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::config::file::ConfigFile;
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output};
 use crate::private_file::write_private;
@@ -89,15 +89,16 @@ async fn create_operator(
     let to_stdout = !as_pem && file == Path::new("-");
     let display_path = file.display().to_string();
     if !to_stdout && file.exists() {
-        return Err(Failure::new(Exit::Failed, format!("{display_path} already exists"))
-            .with_hint(if as_pem {
+        return Err(Failure::failed(format!("{display_path} already exists")).with_hint(
+            if as_pem {
                 "choose a directory that does not exist yet"
             } else {
                 "choose another file with -f"
-            }));
+            },
+        ));
     }
     let key_error =
-        |error: rcgen::Error| Failure::new(Exit::Failed, format!("cannot generate a key: {error}"));
+        |error: rcgen::Error| Failure::failed(format!("cannot generate a key: {error}"));
     let key = KeyPair::generate().map_err(key_error)?;
     // The private key stays on this machine. The fleet receives only the signing request.
     let request = CertificateParams::default().serialize_request(&key).map_err(key_error)?;
@@ -141,9 +142,10 @@ async fn create_operator(
         false => write_private(&file, login.to_yaml().as_bytes()),
     };
     written.map_err(|error| {
-        Failure::new(Exit::Failed, format!("cannot write {display_path}: {error}")).with_hint(
-            format!("revoke the certificate with `lvsctl operator revoke {}`", operator.id),
-        )
+        Failure::failed(format!("cannot write {display_path}: {error}")).with_hint(format!(
+            "revoke the certificate with `lvsctl operator revoke {}`",
+            operator.id
+        ))
     })?;
     let json = Json { operator: &operator, file: &display_path };
     format_output(format, &json, || {

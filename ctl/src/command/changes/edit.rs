@@ -10,7 +10,7 @@ use lvsmesh_core::document::{self, Draft};
 
 use super::get::{DesiredState, fetch_revision_to_change};
 use super::submit_revision::{ChangeOptions, ChangeRequest};
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::manifest;
 use crate::options::Options;
 use crate::output::{Outcome, to_yaml};
@@ -94,11 +94,10 @@ fn open_editor(path: &Path) -> Result<(), Failure> {
     let result = shell.arg("-c").arg(format!("{editor} \"$1\"")).arg(&editor).arg(path).status();
     match result {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(Failure::new(
-            Exit::Failed,
-            format!("`{editor}` exited with {status}; nothing was changed"),
-        )
-        .with_hint("set the editor with EDITOR")),
+        Ok(status) => {
+            Err(Failure::failed(format!("`{editor}` exited with {status}; nothing was changed"))
+                .with_hint("set the editor with EDITOR"))
+        }
         Err(error) => Err(io_failure("run the editor")(error)),
     }
 }
@@ -117,5 +116,5 @@ fn with_saved_path(mut failure: Failure, path: &Path) -> Failure {
 }
 
 fn io_failure(action: &'static str) -> impl FnOnce(std::io::Error) -> Failure {
-    move |error| Failure::new(Exit::Failed, format!("cannot {action}: {error}"))
+    move |error| Failure::failed(format!("cannot {action}: {error}"))
 }

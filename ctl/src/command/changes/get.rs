@@ -183,12 +183,9 @@ fn first_document(fleet: String, cluster_version: u32) -> Document {
 
 fn decode_document(revision: u64, document: Option<v1::Document>) -> Result<Document, Failure> {
     Document::try_from(document.unwrap_or_default()).map_err(|_| {
-        Failure::new(
-            Exit::Failed,
-            format!(
-                "revision {revision} has settings that this version of lvsctl does not support"
-            ),
-        )
+        Failure::failed(format!(
+            "revision {revision} has settings that this version of lvsctl does not support"
+        ))
         .with_hint("use the same version of lvsctl as the agents; `lvsctl version` shows both")
     })
 }

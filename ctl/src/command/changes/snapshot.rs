@@ -94,9 +94,8 @@ async fn save_snapshot(
     }
     let backup = decode_snapshot("the snapshot from the agent", &bytes)?;
     // The snapshot contains the document's secrets.
-    write_private(file, &bytes).map_err(|error| {
-        Failure::new(Exit::Failed, format!("cannot write {}: {error}", file.display()))
-    })?;
+    write_private(file, &bytes)
+        .map_err(|error| Failure::failed(format!("cannot write {}: {error}", file.display())))?;
     let name = file.display().to_string();
     let text = format_output(format, &render::snapshot::json(&name, &backup), || {
         format!("revision {} saved to {name} ({} bytes)\n", backup.state.revision(), bytes.len())
@@ -132,7 +131,7 @@ fn inspect_snapshot(format: Format, file: &Path) -> Result<Outcome, Failure> {
 fn read_snapshot(file: &Path) -> Result<Backup, Failure> {
     let name = file.display().to_string();
     let bytes = read_limited(file)
-        .map_err(|error| Failure::new(Exit::Failed, format!("cannot read {name}: {error}")))?;
+        .map_err(|error| Failure::failed(format!("cannot read {name}: {error}")))?;
     decode_snapshot(&name, &bytes)
 }
 
@@ -151,7 +150,7 @@ fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
 
 fn decode_snapshot(name: &str, bytes: &[u8]) -> Result<Backup, Failure> {
     backup::decode(bytes).map_err(|error| {
-        Failure::new(Exit::Failed, format!("{name}: {}", crate::error::format_error_chain(&error)))
+        Failure::failed(format!("{name}: {}", crate::error::format_error_chain(&error)))
             .with_hint(error.hint())
     })
 }
@@ -170,7 +169,7 @@ async fn restore_snapshot(
             "{name} contains no document: none was ever applied to fleet `{}`",
             backup.state.fleet()
         );
-        return Err(Failure::new(Exit::Failed, text));
+        return Err(Failure::failed(text));
     }
     let current = call_get_fresh(client).await?;
     if current.stale {

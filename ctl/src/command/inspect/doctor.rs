@@ -71,9 +71,8 @@ impl Doctor {
         if let Some(config) = &self.config {
             command.arg("--config").arg(config);
         }
-        let doctor_error = |reason: String| {
-            Failure::new(Exit::Failed, format!("{} doctor: {reason}", program.display()))
-        };
+        let doctor_error =
+            |reason: String| Failure::failed(format!("{} doctor: {reason}", program.display()));
         let output = command.output().map_err(|error| {
             doctor_error(error.to_string())
                 .with_hint("--local needs lvs-agent on this machine, next to lvsctl or in PATH")

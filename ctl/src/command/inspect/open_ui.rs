@@ -6,7 +6,7 @@ use lvsmesh_proto::v1::{OpenPageRequest, OpenPageResponse};
 use qrcodegen::{QrCode, QrCodeEcc};
 
 use crate::completion_argument_kinds::Names;
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
 use crate::render::colour::AnsiCode;
@@ -64,9 +64,8 @@ fn render_link(response: &OpenPageResponse) -> String {
 
 /// Renders `link` as a QR code with two rows per line, black on white regardless of the terminal's colours.
 fn render_qr_code(link: &str) -> Result<String, Failure> {
-    let code = QrCode::encode_text(link, QrCodeEcc::Low).map_err(|error| {
-        Failure::new(Exit::Failed, format!("cannot create the QR code: {error}"))
-    })?;
+    let code = QrCode::encode_text(link, QrCodeEcc::Low)
+        .map_err(|error| Failure::failed(format!("cannot create the QR code: {error}")))?;
     // Cameras need an empty border.
     let (first, last) = (-2, code.size() + 2);
     let mut text = String::new();

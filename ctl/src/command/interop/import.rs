@@ -199,7 +199,7 @@ fn import_keepalived(format: Option<Format>, import: &Keepalived) -> Result<Outc
         ("report.txt".into(), imported.report.text()),
     ];
     for (name, file) in &imported.agents {
-        let text = file.text().map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+        let text = file.text().map_err(|error| Failure::failed(error.to_string()))?;
         outputs.push((PathBuf::from(name).join("agent.toml"), text));
     }
     let stdout = files::write_new_files(directory, &outputs)?;
@@ -258,7 +258,7 @@ fn render_import(
                 report.text()
             };
             std::fs::write(file, report).map_err(|error| {
-                Failure::new(Exit::Failed, format!("cannot write {}: {error}", file.display()))
+                Failure::failed(format!("cannot write {}: {error}", file.display()))
             })?;
             String::new()
         }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use lvsmesh_interop::snmp::Mib;
 
 use crate::completion_argument_kinds::Names;
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::Outcome;
 use sampler::Sampler;
@@ -63,8 +63,7 @@ impl Snmp {
             joined = server => joined.unwrap_or_else(|error| Err(error.into())),
             never = refresh => never,
         };
-        served
-            .map_err(|error| Failure::new(Exit::Failed, format!("cannot serve snmpd: {error}")))?;
+        served.map_err(|error| Failure::failed(format!("cannot serve snmpd: {error}")))?;
         Ok(Outcome::success(String::new()))
     }
 }

@@ -163,8 +163,7 @@ pub(crate) async fn merge_file(
     options: &Options,
 ) -> Result<Outcome, Failure> {
     let (name, text) = manifest::read_text(path)?;
-    let tree = text::yaml(&text)
-        .map_err(|fault| Failure::new(Exit::Failed, fault.format_for_file(&name)))?;
+    let tree = text::yaml(&text).map_err(|fault| Failure::failed(fault.format_for_file(&name)))?;
     change_options.file = Some(manifest::FileOrigin::of(text.as_str()));
     let description = format!("services of {name}");
     submit_edit(options, change_options, &description, |document, version| {
@@ -214,7 +213,7 @@ pub(crate) fn add_object(
     let changed = with_changed_list(document, cluster_version, kind, |objects| {
         if objects.iter().any(|object| is_named(object, name)) {
             let message = format!("{} `{name}` already exists", kind.display_name);
-            return Err(Failure::new(Exit::Failed, message)
+            return Err(Failure::failed(message)
                 .with_hint("change it with the `set` subcommand instead of `add`"));
         }
         let mut object = Value::Map(vec![("name".to_owned(), name.into())]);
@@ -240,7 +239,7 @@ fn require_check(document: &Document, name: &str) -> Result<(), Failure> {
     else {
         return Ok(());
     };
-    Err(Failure::new(Exit::Failed, format!("{}: {}", fault.path, fault.message))
+    Err(Failure::failed(format!("{}: {}", fault.path, fault.message))
         .with_hint("add a setting such as check.kind=tcp, or check=none"))
 }
 
@@ -325,7 +324,7 @@ fn merge_objects(
     file: &Value,
     name: &str,
 ) -> Result<Document, Failure> {
-    let file_error = |message: String| Failure::new(Exit::Failed, format!("{name}: {message}"));
+    let file_error = |message: String| Failure::failed(format!("{name}: {message}"));
     let Value::Map(lists) = file else {
         return Err(file_error(
             "the file is not an lvsmesh document: expected keys such as `services`".to_owned(),

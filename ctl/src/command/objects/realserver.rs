@@ -191,7 +191,7 @@ fn add_real_server(
     };
     let PoolSource::Listed(listed) = &mut target_pool.source else {
         let message = format!("the real servers of {pool} come from service discovery");
-        return Err(Failure::new(Exit::Failed, message).with_hint("add it in the discovery source"));
+        return Err(Failure::failed(message).with_hint("add it in the discovery source"));
     };
     let port = match (target, listed.first()) {
         (RealServerRef::AddressAndPort(socket_addr), _) => socket_addr.port(),
@@ -206,8 +206,9 @@ fn add_real_server(
     }
     if new.is_empty() {
         let message = format!("pool `{pool}` already lists {target}");
-        return Err(Failure::new(Exit::Failed, message)
-            .with_hint("change its weight with `lvsctl realserver set`"));
+        return Err(
+            Failure::failed(message).with_hint("change its weight with `lvsctl realserver set`")
+        );
     }
     if ip_versions(new.iter().copied()).len() < new.len() {
         let new: Vec<String> = new.iter().map(ToString::to_string).collect();

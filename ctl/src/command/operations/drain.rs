@@ -185,7 +185,7 @@ impl Drain {
                         let message = format!(
                             "--then is for real servers, but {target} is a director in no pool"
                         );
-                        return Err(Failure::new(Exit::Usage, message));
+                        return Err(Failure::usage(message));
                     }
                     return director::drain(&client, format, &target, message, wait_timeout).await;
                 }
@@ -195,7 +195,7 @@ impl Drain {
         if request.will_close && !response.closable {
             let message =
                 "`--then close` needs cluster version 11, but an agent is older than 0.10.0";
-            return Err(Failure::new(Exit::Failed, message)
+            return Err(Failure::failed(message)
                 .with_hint(format!("{target} stays drained; wait for it without --then")));
         }
         let v1::DrainResponse { real_servers: ref drained, changed, director, .. } = response;
@@ -211,8 +211,7 @@ impl Drain {
                 .then(|| v1::DrainRequest { close: true, ..request.clone() });
             let finished =
                 finish::finish(&client, &response, self.deadline, close, &mut warnings).await;
-            ending =
-                Some(finished.map_err(|failure| Failure { details: warnings.clone(), ..failure })?);
+            ending = Some(finished.map_err(|failure| failure.with_details(warnings.clone()))?);
         }
         let suffix = ending.map_or("", Ending::message_suffix);
         let table = || {

@@ -8,7 +8,7 @@ use rcgen::{CertificateParams, KeyPair};
 use crate::client::Client;
 use crate::command::access::context;
 use crate::config::file::ConfigFile;
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::print_stderr;
 use crate::private_file::write_private;
@@ -23,9 +23,8 @@ pub(super) struct LoginRenewal {
 
 impl LoginRenewal {
     pub(super) fn new() -> Result<Self, Failure> {
-        let key_error = |error: rcgen::Error| {
-            Failure::new(Exit::Failed, format!("cannot generate a key: {error}"))
-        };
+        let key_error =
+            |error: rcgen::Error| Failure::failed(format!("cannot generate a key: {error}"));
         let key = KeyPair::generate().map_err(key_error)?;
         let request = CertificateParams::default().serialize_request(&key).map_err(key_error)?;
         Ok(Self { key, csr: request.der().to_vec() })
@@ -63,8 +62,11 @@ impl LoginRenewal {
         } else {
             let file = PathBuf::from(format!("{}-{}.login", operator.name, operator.id));
             write_private(&file, login.to_yaml().as_bytes()).map_err(|error| {
-                Failure::new(Exit::Failed, format!("the rotation has started, but your new login cannot be written to {}: {error}", file.display()))
-                    .with_hint("create another with `lvsctl operator create`, as root on a director")
+                Failure::failed(format!(
+                    "the rotation has started, but your new login cannot be written to {}: {error}",
+                    file.display()
+                ))
+                .with_hint("create another with `lvsctl operator create`, as root on a director")
             })?;
             print_stderr(&format!(
                 "your certificate will stop working when the old CA is retired; switch to the new certificate with `lvsctl login {}`",

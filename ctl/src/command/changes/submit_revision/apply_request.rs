@@ -10,7 +10,7 @@ use lvsmesh_proto::v1;
 use super::wait::WaitUntil;
 use crate::client::{Client, Retry};
 use crate::command::duration::{parse_duration_or_zero, parse_duration_with_days};
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::manifest::FileOrigin;
 
 /// Maximum length in bytes of a message that agents accept.
@@ -100,7 +100,7 @@ pub(crate) fn check_request_len(request: &impl prost::Message) -> Result<(), Fai
             [length, MAX_REQUEST_LEN].map(|bytes| bytes as f64 / f64::from(1 << 20));
         let message =
             format!("the encoded document is {length:.1} MiB; agents accept up to {limit} MiB");
-        return Err(Failure::new(Exit::Failed, message));
+        return Err(Failure::failed(message));
     }
     Ok(())
 }

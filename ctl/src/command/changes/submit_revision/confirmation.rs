@@ -202,7 +202,7 @@ impl ChangeRequest {
                     return Ok(None);
                 }
                 // The exit code of a timeout would mean that the change may have been made.
-                Err(Failure::new(Exit::Failed, message).with_hint(
+                Err(Failure::failed(message).with_hint(
                     "nothing was changed; try a longer --timeout. --yes without --refuse-outage goes on unchecked",
                 ))
             }
@@ -213,9 +213,9 @@ impl ChangeRequest {
 
 fn refuse_outages(plan: &v1::PlanResponse) -> Result<(), Failure> {
     if !plan.outages.is_empty() {
-        let failure =
-            Failure::new(Exit::Failed, "this change would cause an outage; nothing was changed");
-        return Err(Failure { details: shortened("", &plan.outages), ..failure }
+        let failure = Failure::failed("this change would cause an outage; nothing was changed");
+        return Err(failure
+            .with_details(shortened("", &plan.outages))
             .with_hint("if that is intended, replace --refuse-outage with --yes"));
     }
     Ok(())

@@ -21,7 +21,7 @@ const MARGIN: Duration = Duration::from_secs(60);
 /// ignore the request instead of refusing it.
 pub(super) fn check(base: &DesiredState, document: &Document) -> Result<(), Failure> {
     drain_request::check(base.cluster_version, &base.document, document).map_err(|refusal| {
-        Failure::new(Exit::Failed, format!("cannot use --drain: {refusal}; nothing was changed"))
+        Failure::failed(format!("cannot use --drain: {refusal}; nothing was changed"))
             .with_hint(refusal.hint())
     })
 }

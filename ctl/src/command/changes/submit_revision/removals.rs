@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use lvsmesh_core::model::{Document, Pool, PoolIndex, PoolSource};
 
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 
 /// Removing more objects at once usually indicates a wrong file.
 pub(super) const MAX_UNASKED_REMOVALS: usize = 10;
@@ -37,7 +37,7 @@ impl RemovalCounts {
             "this removes {}, more than the limit of {limit} objects; nothing was changed",
             self.describe()
         );
-        Err(Failure::new(Exit::Failed, message)
+        Err(Failure::failed(message)
             .with_hint(format!("if that is intended, use --max-delete {count}")))
     }
 

@@ -220,7 +220,8 @@ fn timeout_error(revision: u64, progress: RolloutProgress) -> Failure {
     let message = format!("revision {revision} is committed; timed out waiting for the rollout");
     let unexcused = progress.unmet.into_iter().filter(|it| it.outlook != Outlook::Excused);
     let details = unexcused.map(|it| it.text).collect();
-    Failure { details, ..Failure::new(Exit::TimedOut, message) }
+    Failure::new(Exit::TimedOut, message)
+        .with_details(details)
         .with_hint("follow its progress with `lvsctl status`")
 }
 

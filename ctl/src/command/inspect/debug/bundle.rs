@@ -13,7 +13,7 @@ use super::archive::{BundleFile, enforce_size_limits, pack_tar_gz};
 use super::collect::{self, BundleContents};
 use super::redact_text::{REDACTION_NOTICE, Redactor};
 use crate::client::Client;
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Outcome, format_output, to_json, to_yaml};
 use crate::private_file::write_private;
@@ -45,9 +45,8 @@ impl Bundle {
         let display_path = file.display().to_string();
         let packed = pack_tar_gz(&folder, &files, now.as_secs());
         let written = packed.and_then(|bytes| write_private(&file, &bytes).map(|()| bytes.len()));
-        let bytes = written.map_err(|error| {
-            Failure::new(Exit::Failed, format!("cannot write {display_path}: {error}"))
-        })?;
+        let bytes = written
+            .map_err(|error| Failure::failed(format!("cannot write {display_path}: {error}")))?;
         let json = Json { file: &display_path, bytes, silent: &missing };
         let text = format_output(options.format(), &json, || {
             format!(

@@ -6,7 +6,7 @@ use lvsmesh_proto::v1;
 use super::node_selection::{NodeSelection, other_sets_warning, query_all_directors};
 use crate::client::Client;
 use crate::completion_argument_kinds::Names;
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::PerNode;
 use crate::output::{Outcome, format_output};
@@ -86,7 +86,7 @@ pub(crate) async fn fetch_connections(
                          than 0.10.0",
                 chunk.node
             );
-            return Err(Failure::new(Exit::Failed, message).with_hint("omit the filters"));
+            return Err(Failure::failed(message).with_hint("omit the filters"));
         }
         combined.incomplete |= chunk.incomplete;
         (combined.node, combined.other_sets) = (chunk.node, chunk.other_sets);
@@ -105,7 +105,7 @@ fn report_incomplete<'a>(
             "the output is incomplete: {} could not read its whole connection table within the time limit",
             response.node
         );
-        outcome = outcome.with_failure(&Failure::new(Exit::Failed, message));
+        outcome = outcome.with_failure(&Failure::failed(message));
     }
     outcome
 }

@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::completion_argument_kinds::Names;
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::output::Outcome;
 
 /// Selects the nodes whose IPVS tables a command uses.
@@ -50,13 +50,9 @@ impl UnreachableDirectors {
     pub(super) fn into_output(self, text: String, notes: &[String]) -> Outcome {
         let outcome = Outcome::success(text);
         if !self.0.is_empty() {
-            let failure = Failure {
-                details: [&self.0[..], notes].concat(),
-                ..Failure::new(
-                    Exit::Failed,
-                    "some directors are unreachable; the output is incomplete",
-                )
-            };
+            let failure =
+                Failure::failed("some directors are unreachable; the output is incomplete")
+                    .with_details([&self.0[..], notes].concat());
             return outcome.with_failure(&failure);
         }
         let stderr = notes.iter().map(|note| format!("note: {note}\n")).collect();
@@ -86,10 +82,7 @@ pub(super) async fn query_all_directors<A>(
         }
     }
     if responses.is_empty() {
-        return Err(Failure {
-            details: unreachable,
-            ..Failure::new(Exit::Failed, "no director is reachable")
-        });
+        return Err(Failure::failed("no director is reachable").with_details(unreachable));
     }
     Ok((responses, UnreachableDirectors(unreachable)))
 }

@@ -86,13 +86,10 @@ impl Save {
         if unsaved.is_empty() {
             return Ok(outcome);
         }
-        let failure = Failure {
-            details: unsaved,
-            ..Failure::new(
-                Exit::Failed,
-                "these real servers cannot be expressed as ipvsadm options, and were not saved",
-            )
-        };
+        let failure = Failure::failed(
+            "these real servers cannot be expressed as ipvsadm options, and were not saved",
+        )
+        .with_details(unsaved);
         Ok(outcome.with_failure(&failure))
     }
 }
@@ -131,10 +128,8 @@ impl Restore {
         if details.is_empty() {
             return Ok(outcome);
         }
-        let failure = Failure {
-            details,
-            ..Failure::new(Exit::Failed, "the kernel still differs from the file")
-        };
+        let failure =
+            Failure::failed("the kernel still differs from the file").with_details(details);
         Ok(outcome.with_failure(&failure))
     }
 }
@@ -142,9 +137,9 @@ impl Restore {
 /// Reads and validates a saved table without contacting an agent.
 fn read_saved_table(file: &Path) -> Result<Vec<v1::IpvsService>, Failure> {
     let (name, text) = manifest::read_text(file)?;
-    ipvsadm::read(text.as_str()).map_err(|faults| Failure {
-        details: faults,
-        ..Failure::new(Exit::Failed, format!("{name} cannot be restored; nothing was changed"))
+    ipvsadm::read(text.as_str()).map_err(|faults| {
+        Failure::failed(format!("{name} cannot be restored; nothing was changed"))
+            .with_details(faults)
     })
 }
 

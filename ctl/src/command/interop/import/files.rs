@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use lvsmesh_common::text;
 
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::manifest;
 use lvsmesh_interop::import::keepalived::{Files, Text, without_comment};
 
@@ -40,7 +40,7 @@ pub(super) fn write_new_files(
     if let Some(path) =
         files.iter().map(|(name, _)| directory.join(name)).find(|path| path.exists())
     {
-        return Err(Failure::new(Exit::Failed, format!("{} exists", path.display()))
+        return Err(Failure::failed(format!("{} exists", path.display()))
             .with_hint("remove it, or choose another directory"));
     }
     let write = |(name, text): &(PathBuf, String)| {
@@ -55,7 +55,7 @@ pub(super) fn write_new_files(
                 .write_all(text.as_bytes())
         };
         create().map_err(|error| {
-            Failure::new(Exit::Failed, format!("cannot write {}: {error}", path.display()))
+            Failure::failed(format!("cannot write {}: {error}", path.display()))
         })?;
         Ok(format!("{}\n", path.display()))
     };

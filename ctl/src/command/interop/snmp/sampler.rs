@@ -76,9 +76,7 @@ impl<'a> Sampler<'a> {
             |it: &&v1::NodeStatus| !it.raft_role().is_some_and(RaftRole::is_former_member);
         match status.nodes.iter().filter(is_member).find(|it| it.name == name) {
             Some(node) if node.reachable => Ok(node),
-            Some(_) => {
-                Err(Failure::new(Exit::Failed, format!("the agent of {name} is unreachable")))
-            }
+            Some(_) => Err(Failure::failed(format!("the agent of {name} is unreachable"))),
             None => Err(Failure::new(Exit::NotFound, format!("{name} is not a fleet member"))),
         }
     }

@@ -12,7 +12,7 @@ use crate::command::objects::edit_object_fields::{
     Setting, VIP, add_object, parse_setting, submit_edit,
 };
 use crate::completion_argument_kinds::Names;
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Outcome, print_stderr};
 
@@ -114,19 +114,16 @@ fn choose_interface(
     match (matching.first_key_value(), matching.len()) {
         (Some((interface, description)), 1) => Ok(((*interface).to_owned(), description.clone())),
         (None, _) => {
-            let failure = Failure::new(
-                Exit::Failed,
-                format!("no director is known to be in the subnet of {addresses}"),
-            );
-            Err(Failure { details: list(describe_interfaces(subnets.iter())), ..failure }
+            let failure =
+                Failure::failed(format!("no director is known to be in the subnet of {addresses}"));
+            Err(failure
+                .with_details(list(describe_interfaces(subnets.iter())))
                 .with_hint("check the address, or add interface=NAME"))
         }
         (Some(_), _) => {
-            let failure = Failure::new(
-                Exit::Failed,
-                format!("several interfaces have the subnet of {addresses}"),
-            );
-            Err(Failure { details: list(matching), ..failure }.with_hint(
+            let failure =
+                Failure::failed(format!("several interfaces have the subnet of {addresses}"));
+            Err(failure.with_details(list(matching)).with_hint(
                 "add interface=NAME; if the directors' interfaces have different names, also set `interfaces` \
                  at the top of agent.toml",
             ))

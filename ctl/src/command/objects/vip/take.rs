@@ -12,7 +12,7 @@ use super::end_trial::EndedTrial;
 use super::{find_router_groups, find_vrrp_group, format_result, submit_coexistence};
 use crate::client::Client;
 use crate::command::changes::get::{DesiredState, fetch_revision_to_change};
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::output::{Format, Outcome, print_stderr};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -74,7 +74,7 @@ impl Take<'_> {
             let Some(v1::Reason { message, fix, .. }) = obstacle else { continue };
             let outcome = if self.ended_trial.is_none() { "; nothing was changed" } else { "" };
             let message = format!("cannot take VIP group {}: {message}{outcome}", vip.name);
-            return Err(Failure { hint: fix, ..Failure::new(Exit::Failed, message) });
+            return Err(Failure { hint: fix, ..Failure::failed(message) });
         }
         Ok(())
     }
@@ -181,7 +181,7 @@ fn check_priority(vip: &v1::VipStatus, priority: u8) -> Result<(), Failure> {
     if is_named {
         message += "; a named failover set advertises less than its `vrrp.priority`";
     }
-    Err(Failure::new(Exit::Failed, message)
+    Err(Failure::failed(message)
         .with_hint("lower its priority, or stop it: the fleet then takes over"))
 }
 
@@ -250,7 +250,8 @@ fn unclaimed_failure(status: &v1::StatusResponse, vip: &v1::VipStatus) -> Failur
         warnings.map(|line| format!("{}: {line}", node.name))
     });
     let message = format!("cannot take VIP group {}: {cause}; the change was undone", vip.name);
-    Failure { details: details.collect(), ..Failure::new(Exit::Failed, message) }
+    Failure::failed(message)
+        .with_details(details.collect())
         .with_hint("leave keepalived running, and check its log and `lvsctl status`")
 }
 

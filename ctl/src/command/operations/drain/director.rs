@@ -47,7 +47,7 @@ pub(super) async fn drain(
     if let Some(timeout) = wait_timeout {
         wait_until_idle(client, name, &vips, timeout)
             .await
-            .map_err(|failure| Failure { details: warnings.clone(), ..failure })?;
+            .map_err(|failure| failure.with_details(warnings.clone()))?;
     }
     let json = Json { director: name, vips: &vips, real_servers: &[], changed };
     let text = format_output(format, &json, || {
