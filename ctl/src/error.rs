@@ -5,7 +5,7 @@ use lvsmesh_proto::v1;
 
 use tonic::{Code, Status};
 
-use crate::render::time;
+use crate::render::{abridged, counted, time};
 
 /// Exit codes, for scripts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,16 +100,8 @@ impl Failure {
         /// Maximum number of document faults listed. More usually share one cause in the program that generated the
         /// document.
         const MAX_SHOWN_FAULTS: usize = 50;
-        let count = match faults.len() {
-            1 => "1 error".to_owned(),
-            count => format!("{count} errors"),
-        };
-        let mut details: Vec<String> =
-            faults.iter().take(MAX_SHOWN_FAULTS).map(ToString::to_string).collect();
-        if faults.len() > MAX_SHOWN_FAULTS {
-            details.push(format!("and {} more", faults.len() - MAX_SHOWN_FAULTS));
-        }
-        Self { details, ..Self::failed(format!("{name} has {count}; nothing was changed")) }
+        let message = format!("{name} has {}; nothing was changed", counted(faults.len(), "error"));
+        Self::failed(message).with_details(abridged(faults, MAX_SHOWN_FAULTS))
     }
 
     /// Converts a gRPC error status, including lvsmesh's trailers.

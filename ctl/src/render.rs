@@ -30,12 +30,26 @@ pub(crate) mod upgrade;
 pub(crate) mod vip;
 mod vip_holder;
 
+use std::fmt::Display;
+
 pub(crate) use lvsmesh_core::model::text::time;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Align {
     Left,
     Right,
+}
+
+/// Formats a number with a noun whose plural ends in `s`, such as `1 change` or `2 changes`.
+pub(crate) fn counted<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+    if count == N::from(1) { format!("1 {noun}") } else { format!("{count} {noun}s") }
+}
+
+/// Returns the first `max` of `items`, followed by `and N more` if there are others.
+pub(crate) fn abridged(items: &[impl ToString], max: usize) -> Vec<String> {
+    let listed = items.iter().take(max).map(ToString::to_string);
+    let omitted = items.len().saturating_sub(max);
+    listed.chain((omitted > 0).then(|| format!("and {omitted} more"))).collect()
 }
 
 /// Escapes control characters in untrusted text, so that a line break cannot start a new row.

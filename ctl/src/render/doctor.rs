@@ -3,6 +3,7 @@
 use lvsmesh_core::doctor::Severity;
 use lvsmesh_proto::v1::{ExamineResponse, Finding};
 
+use super::counted;
 use super::node::stall_note;
 
 /// Renders one line per finding, each director's longest recent stall, and a summary line.
@@ -34,16 +35,12 @@ fn summary_line(reports: &[ExamineResponse]) -> String {
         let findings = reports.iter().flat_map(|report| &report.findings);
         findings.filter(|count_findings| count_findings.severity == severity.name()).count()
     };
-    let plural = |count: usize, noun: &str| match count {
-        0 => None,
-        1 => Some(format!("1 {noun}")),
-        count => Some(format!("{count} {noun}s")),
-    };
     let counts = [
-        plural(count_findings(Severity::Fault), "fault"),
-        plural(count_findings(Severity::Warning), "warning"),
+        (count_findings(Severity::Fault), "fault"),
+        (count_findings(Severity::Warning), "warning"),
     ];
-    let counts: Vec<String> = counts.into_iter().flatten().collect();
+    let nonzero = counts.into_iter().filter(|(count, _)| *count > 0);
+    let counts: Vec<String> = nonzero.map(|(count, noun)| counted(count, noun)).collect();
     match counts.is_empty() {
         true => format!("{subject}: healthy\n"),
         false => format!("{subject}: {}\n", counts.join(", ")),

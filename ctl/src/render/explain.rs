@@ -4,6 +4,8 @@ use lvsmesh_proto::v1::{
     ExplainResponse, ExplainedLink, ExplainedPool, ExplainedRealServer, KernelWeight,
 };
 
+use super::counted;
+
 /// Renders one line per real server. Adds the factors that decide its weight if it has a problem or `detailed` is set.
 pub(crate) fn render_explanation(response: &ExplainResponse, detailed: bool) -> String {
     let ExplainResponse {
@@ -130,11 +132,7 @@ fn format_kernel_entry(kernel: &KernelWeight) -> String {
     for (count, noun) in
         [(active, "connection"), (inactive, "inactive one"), (persistent, "persistence template")]
     {
-        match count {
-            0 => {}
-            1 => parts.push(format!("1 {noun}")),
-            count => parts.push(format!("{count} {noun}s")),
-        }
+        parts.extend((*count > 0).then(|| counted(*count, noun)));
     }
     let parts = parts.join(", ");
     if reason.is_empty() { parts } else { format!("{parts}: {reason}") }

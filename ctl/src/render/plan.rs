@@ -8,6 +8,7 @@ use lvsmesh_core::model::text::printable;
 use lvsmesh_proto::v1::{PlanResponse, PlannedNode, PlannedOperation, TryReport};
 
 use super::colour::{Painter, Tone};
+use super::counted;
 
 /// Maximum number of operations listed for one node.
 const MAX_SHOWN_OPERATIONS: usize = 30;
@@ -36,7 +37,7 @@ pub(crate) fn render_plan(
             "revision {revision} already matches; there is nothing to change\n{warnings}"
         );
     }
-    let count = if changes.len() == 1 { "1 change" } else { &format!("{} changes", changes.len()) };
+    let count = counted(changes.len(), "change");
     let outage = |line: &String| {
         painter.paint(Tone::Removed, &format!("OUTAGE after this change: {}", printable(line, &[])))
             + "\n"
@@ -141,8 +142,7 @@ pub(crate) fn render_node_operations(
             (_, 0) if !node.withheld.is_empty() => format!("{name}: cannot apply the change\n"),
             (_, 0) => format!("{name}: {idle_text}\n"),
             (Some(other), _) => format!("{name}: the same as {}\n", other.node),
-            (None, 1) => format!("{name}: 1 operation\n"),
-            (None, count) => format!("{name}: {count} operations\n"),
+            (None, count) => format!("{name}: {}\n", counted(count, "operation")),
         };
         if identical_node.is_none() {
             text += &node
@@ -173,8 +173,7 @@ fn operation_line(operation: &PlannedOperation, painter: Painter) -> String {
     let later = if *later { ", once its agent is ready" } else { "" };
     let dropped = match connections_cut {
         0 => String::new(),
-        1 => ", which drops 1 open connection".to_owned(),
-        count => format!(", which drops {count} open connections"),
+        count => format!(", which drops {}", counted(*count, "open connection")),
     };
     format!("  {}\n", painter.paint(tone, &format!("{sign} {what}{later}{dropped}")))
 }

@@ -10,7 +10,7 @@ use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::{Event, Traffic, WatchTrafficResponse};
 use serde::Serialize;
 
-use super::time;
+use super::{counted, time};
 use lvsmesh_proto::json::Timed;
 use rows::{Column, Row};
 
@@ -153,8 +153,7 @@ fn header_lines(sample: &WatchTrafficResponse, max_concerns: usize) -> Vec<Style
         };
     let warning_count = match outages + troubles {
         0 => "nothing to do".to_owned(),
-        1 => "1 warning".to_owned(),
-        count => format!("{count} warnings"),
+        count => counted(count, "warning"),
     };
     let summary = format!(
         "{}: {state}, {warning_count}   (seen by {} at {})",

@@ -14,7 +14,7 @@ use crate::manifest;
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
 use crate::render::colour::Painter;
-use crate::render::plan;
+use crate::render::{counted, plan};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -124,8 +124,7 @@ fn render_changes(from: &str, to: &str, changes: &[String]) -> String {
     let lines: String = changes.iter().map(|line| format!("  {line}\n")).collect();
     match changes.len() {
         0 => format!("{from} and {to} are identical\n"),
-        1 => format!("{from} to {to}: 1 change\n{lines}"),
-        count => format!("{from} to {to}: {count} changes\n{lines}"),
+        count => format!("{from} to {to}: {}\n{lines}", counted(count, "change")),
     }
 }
 

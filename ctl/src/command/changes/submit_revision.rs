@@ -16,7 +16,7 @@ use crate::client::Client;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output};
-use crate::render::{pending_change, pools};
+use crate::render::{counted, pending_change, pools};
 pub(crate) use apply_request::{
     ChangeOptions, ChangeRequest, MAX_MESSAGE_LEN, check_message_len, check_request_len,
     local_author, new_request_id,
@@ -132,15 +132,10 @@ pub(crate) fn render_result(response: &v1::ApplyResponse, mode: RunMode) -> Stri
     }
     let warnings: String =
         collect_warnings(response).iter().map(|line| format!("warning: {line}\n")).collect();
-    let mut text = match (mode, changes.len()) {
-        (RunMode::DryRun, 1) => {
-            format!("1 change to revision {revision} (dry run, nothing changed):\n")
-        }
-        (RunMode::DryRun, count) => {
-            format!("{count} changes to revision {revision} (dry run, nothing changed):\n")
-        }
-        (RunMode::Commit, 1) => format!("revision {revision}: 1 change\n"),
-        (RunMode::Commit, count) => format!("revision {revision}: {count} changes\n"),
+    let count = counted(changes.len(), "change");
+    let mut text = match mode {
+        RunMode::DryRun => format!("{count} to revision {revision} (dry run, nothing changed):\n"),
+        RunMode::Commit => format!("revision {revision}: {count}\n"),
     };
     for change in changes {
         text += &format!("  {change}\n");

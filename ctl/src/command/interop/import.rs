@@ -14,6 +14,7 @@ use crate::completion_argument_kinds;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Format, Outcome, format_output, to_yaml};
+use crate::render::abridged;
 use lvsmesh_interop::import;
 use lvsmesh_interop::import::build_document::ImportSettings;
 use lvsmesh_interop::import::keepalived::{Source, Text};
@@ -277,12 +278,10 @@ fn render_import(
         (true, _) => (String::new(), "the input contains nothing that can be imported"),
     };
     let exit_code = inexact.map_or(Exit::Failed, |it| it.exit_code);
-    let mut failure = Failure::new(exit_code, message);
-    failure.details.extend(report.errors.iter().take(MAX_SHOWN_ERRORS).cloned());
-    match report.errors.len() {
-        0 => failure.details.extend(report.reason()),
-        1..=MAX_SHOWN_ERRORS => {}
-        count => failure.details.push(format!("and {} more", count - MAX_SHOWN_ERRORS)),
+    let mut failure =
+        Failure::new(exit_code, message).with_details(abridged(&report.errors, MAX_SHOWN_ERRORS));
+    if report.errors.is_empty() {
+        failure.details.extend(report.reason());
     }
     Ok(Outcome { stdout, stderr: stderr + &failure.render(), exit_code })
 }

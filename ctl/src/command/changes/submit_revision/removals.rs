@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use lvsmesh_core::model::{Document, Pool, PoolIndex, PoolSource};
 
 use crate::error::Failure;
+use crate::render::counted;
 
 /// Removing more objects at once usually indicates a wrong file.
 pub(super) const MAX_UNASKED_REMOVALS: usize = 10;
@@ -44,9 +45,7 @@ impl RemovalCounts {
     /// Describes the removals, such as `2 services, 1 pool and 3 real servers`.
     pub(super) fn describe(&self) -> String {
         let nonzero = self.0.iter().filter(|(_, count)| *count > 0);
-        let parts: Vec<String> = nonzero
-            .map(|(noun, count)| format!("{count} {noun}{}", if *count == 1 { "" } else { "s" }))
-            .collect();
+        let parts: Vec<String> = nonzero.map(|(noun, count)| counted(*count, noun)).collect();
         match parts.as_slice() {
             [] => "nothing".to_owned(),
             [one] => one.clone(),

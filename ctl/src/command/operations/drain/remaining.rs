@@ -6,6 +6,8 @@ use std::fmt;
 use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_proto::v1;
 
+use crate::render::{abridged, counted};
+
 /// Maximum number of services that a message names.
 const MAX_NAMED: usize = 10;
 
@@ -160,9 +162,7 @@ impl fmt::Display for Remaining {
                 (usage.persistent_clients, "persistent client"),
             ];
             let parts = counts.into_iter().filter(|(count, _)| *count > 0);
-            let parts = parts.map(|(count, noun)| {
-                format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-            });
+            let parts = parts.map(|(count, noun)| counted(count, noun));
             format!("{service}: {} on {director}", Vec::from_iter(parts).join(" and "))
         });
         let unknown = self
@@ -174,12 +174,7 @@ impl fmt::Display for Remaining {
 }
 
 fn abridge(items: impl Iterator<Item = String>, separator: &str) -> String {
-    let mut items: Vec<String> = items.collect();
-    if items.len() > MAX_NAMED {
-        let omitted = items.split_off(MAX_NAMED).len();
-        items.push(format!("and {omitted} more"));
-    }
-    items.join(separator)
+    abridged(&Vec::from_iter(items), MAX_NAMED).join(separator)
 }
 
 #[cfg(test)]

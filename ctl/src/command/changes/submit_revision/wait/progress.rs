@@ -9,6 +9,7 @@ use lvsmesh_proto::v1::{NodeStatus, RealServerStatus, ServiceStatus, StatusRespo
 use super::WaitUntil;
 use super::baseline::Baseline;
 use crate::command::objects::vip::is_left_to_external_master;
+use crate::render::abridged;
 use crate::render::service_health::ServiceHealth;
 
 /// Maximum number of a group's unserved addresses that are named.
@@ -80,13 +81,9 @@ impl RolloutProgress {
     ) {
         for vip in &status.vips {
             let added = vip.unserved_addresses.iter().filter(|it| !old.contains(*it));
-            let mut added: Vec<String> = added.cloned().collect();
+            let added = abridged(&Vec::from_iter(added), MAX_SHOWN_ADDRESSES);
             if added.is_empty() {
                 continue;
-            }
-            if added.len() > MAX_SHOWN_ADDRESSES {
-                let more = added.drain(MAX_SHOWN_ADDRESSES..).len();
-                added.push(format!("and {more} more"));
             }
             let cause = vip.reasons.first().map(|it| format!(": {}", it.message));
             let text = format!(
