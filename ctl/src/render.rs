@@ -59,16 +59,20 @@ fn escape_to_one_line(text: &str) -> String {
 
 /// Aligns `rows` under `headings`, with two spaces between columns and no trailing spaces. Widths are counted in
 /// characters.
-fn format_columns<const N: usize>(
+fn format_columns<const N: usize>(headings: [(&str, Align); N], rows: &[[String; N]]) -> String {
+    format_rows(&headings, rows)
+}
+
+/// Like [`format_columns`], but returns an empty string if there are no rows.
+fn format_optional_columns<const N: usize>(
     headings: [(&str, Align); N],
     rows: &[[String; N]],
-    indent: &str,
 ) -> String {
-    format_rows(&headings, rows, indent)
+    if rows.is_empty() { String::new() } else { format_columns(headings, rows) }
 }
 
 /// Like [`format_columns`], for a number of columns that is known only at run time.
-fn format_rows(headings: &[(&str, Align)], rows: &[impl AsRef<[String]>], indent: &str) -> String {
+fn format_rows(headings: &[(&str, Align)], rows: &[impl AsRef<[String]>]) -> String {
     let mut lines: Vec<Vec<String>> =
         vec![headings.iter().map(|(heading, _)| (*heading).to_owned()).collect()];
     lines.extend(
@@ -83,7 +87,7 @@ fn format_rows(headings: &[(&str, Align)], rows: &[impl AsRef<[String]>], indent
         }
     }
     let line = |cells: &Vec<String>| {
-        let mut text = indent.to_owned();
+        let mut text = String::new();
         for ((cell, &width), (_, align)) in cells.iter().zip(&widths).zip(headings) {
             text += &match align {
                 Align::Left => format!("{cell:<width$}  "),
@@ -116,7 +120,7 @@ mod tests {
             ["a".to_owned(), "1000".to_owned(), String::new()],
             ["längst".to_owned(), "0".to_owned(), "x".to_owned()],
         ];
-        insta::assert_snapshot!(format_columns(headings, &rows, "  "), @r"
+        insta::assert_snapshot!(format_columns(headings, &rows), @r"
         NAME       N  NOTE
         a       1000
         längst     0  x

@@ -5,7 +5,7 @@ use lvsmesh_proto::v1::WhoAmIResponse;
 use serde::Serialize;
 
 use super::Align::Left;
-use super::{format_columns, time};
+use super::{format_columns, time_or_dash};
 
 /// The result of checking whether the caller may run one `lvsctl` command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -39,10 +39,7 @@ impl CommandAccess {
 }
 
 pub(crate) fn identity_table(identity: &WhoAmIResponse) -> String {
-    let until = match identity.end_unix_ms {
-        0 => "-".to_owned(),
-        end => time(end),
-    };
+    let until = time_or_dash(identity.end_unix_ms);
     let from = if identity.from.is_empty() { "this machine" } else { &identity.from };
     let rows = [
         ("name", identity.name.as_str()),
@@ -60,7 +57,7 @@ pub(crate) fn access_table(answers: &[CommandAccess]) -> String {
         [access.verb.to_owned(), access.needs.to_string(), access.summary()]
     };
     let rows: Vec<[String; 3]> = answers.iter().map(row).collect();
-    format_columns([("COMMAND", Left), ("NEEDS", Left), ("ALLOWED", Left)], &rows, "")
+    format_columns([("COMMAND", Left), ("NEEDS", Left), ("ALLOWED", Left)], &rows)
 }
 
 #[cfg(test)]

@@ -93,7 +93,7 @@ fn ca_table(nodes: &[NodeCertificate]) -> String {
     });
     let headings =
         [("CA", Left), ("NAME", Left), ("EXPIRES", Left), ("TRUSTED BY", Left), ("KEY ON", Left)];
-    format_columns(headings, &rows.collect::<Vec<_>>(), "")
+    format_columns(headings, &rows.collect::<Vec<_>>())
 }
 
 fn node_certificate_table(nodes: &[NodeCertificate]) -> String {
@@ -102,7 +102,7 @@ fn node_certificate_table(nodes: &[NodeCertificate]) -> String {
         reason => [node.node.clone(), "-".to_owned(), format!("unknown: {reason}")],
     });
     let headings = [("NODE", Left), ("ISSUER", Left), ("EXPIRES", Left)];
-    format_columns(headings, &rows.collect::<Vec<_>>(), "")
+    format_columns(headings, &rows.collect::<Vec<_>>())
 }
 
 /// Renders the result of `lvsctl ca rotate`. `is_complete` is set if the command waited until the rotation ended.

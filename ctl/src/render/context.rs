@@ -39,5 +39,5 @@ pub(crate) fn render_table(contexts: &[ContextRow], wide: bool) -> String {
         ("AGENTS", Left),
         (if wide { "FLEET" } else { "" }, Left),
     ];
-    format_columns(headings, &rows, "")
+    format_columns(headings, &rows)
 }

@@ -3,7 +3,7 @@
 use lvsmesh_proto::v1::{NodeStatus, TrackedItem};
 
 use super::Align::Left;
-use super::{format_columns, or_dash, time_or_dash};
+use super::{format_optional_columns, or_dash, time_or_dash};
 
 /// Renders the directors that have a state or tracked items, with one row for each item. Empty if there are none.
 pub(super) fn render_table(nodes: &[NodeStatus]) -> String {
@@ -11,11 +11,8 @@ pub(super) fn render_table(nodes: &[NodeStatus]) -> String {
         !node.state.is_empty() || (node.is_director() && !node.tracked.is_empty())
     };
     let rows: Vec<[String; 5]> = nodes.iter().filter(is_listed).flat_map(director_rows).collect();
-    if rows.is_empty() {
-        return String::new();
-    }
     let headings = ["DIRECTOR", "ADDRESS", "STATE", "SINCE", "TRACKED"].map(|it| (it, Left));
-    format_columns(headings, &rows, "")
+    format_optional_columns(headings, &rows)
 }
 
 fn director_rows(node: &NodeStatus) -> Vec<[String; 5]> {

@@ -3,7 +3,7 @@
 use lvsmesh_proto::v1::{NodeStatus, Stall};
 
 use super::Align::{Left, Right};
-use super::{Align, format_columns, or_dash};
+use super::{Align, format_rows, or_dash};
 
 const HEADINGS: [(&str, Align); 8] = [
     ("NODE", Left),
@@ -19,32 +19,18 @@ const HEADINGS: [(&str, Align); 8] = [
 /// Renders one row per node. `wide` adds the counts of kernel operations and drift repairs, and unmanaged IPVS
 /// services.
 pub(crate) fn render_table(nodes: &[NodeStatus], wide: bool) -> String {
-    if !wide {
-        return format_columns(HEADINGS, &nodes.iter().map(node_row).collect::<Vec<_>>(), "");
+    let mut headings = HEADINGS.to_vec();
+    let mut rows: Vec<Vec<String>> = nodes.iter().map(node_row).map(Vec::from).collect();
+    if wide {
+        headings.extend([("OPERATIONS", Right), ("REPAIRED", Right), ("FOREIGN SERVICES", Left)]);
+        for (row, node) in rows.iter_mut().zip(nodes) {
+            let counter =
+                |counter: u64| if node.reachable { counter.to_string() } else { "-".to_owned() };
+            let foreign = or_dash(&node.foreign.join(", "));
+            row.extend([counter(node.operations), counter(node.drift_repaired), foreign]);
+        }
     }
-    let rows = nodes.iter().map(|node| {
-        let [name, id, roles, raft, addresses, revision, version, state] = node_row(node);
-        let counter =
-            |counter: u64| if node.reachable { counter.to_string() } else { "-".to_owned() };
-        let (operations, repaired) = (counter(node.operations), counter(node.drift_repaired));
-        let foreign = or_dash(&node.foreign.join(", "));
-        [name, id, roles, raft, addresses, revision, version, state, operations, repaired, foreign]
-    });
-    let [name, id, roles, raft, addresses, revision, version, state] = HEADINGS;
-    let headings = [
-        name,
-        id,
-        roles,
-        raft,
-        addresses,
-        revision,
-        version,
-        state,
-        ("OPERATIONS", Right),
-        ("REPAIRED", Right),
-        ("FOREIGN SERVICES", Left),
-    ];
-    format_columns(headings, &rows.collect::<Vec<_>>(), "")
+    format_rows(&headings, &rows)
 }
 
 /// Renders a node's longest recent stall as one line. If it exceeds the tolerance, names the profile to choose.

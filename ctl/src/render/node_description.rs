@@ -7,7 +7,7 @@ use lvsmesh_proto::v1::{Cause, NodeStatus, StatusResponse, TrackedItem, VipStatu
 
 use super::Align::Left;
 use super::node::{convergence_state, stall_note};
-use super::{causes, escape_to_one_line, format_columns, or_dash, time, time_or_dash};
+use super::{causes, escape_to_one_line, format_optional_columns, or_dash, time, time_or_dash};
 
 /// Returns the names of the VIP groups that `node` holds.
 pub(crate) fn held_groups<'a>(status: &'a StatusResponse, node: &NodeStatus) -> Vec<&'a str> {
@@ -85,9 +85,6 @@ fn properties(status: &StatusResponse, node: &NodeStatus) -> [(&'static str, Str
 }
 
 fn tracked_table(items: &[TrackedItem]) -> String {
-    if items.is_empty() {
-        return String::new();
-    }
     let row = |item: &TrackedItem| {
         let effect = match (item.mandatory, item.weight) {
             (true, _) => "mandatory".to_owned(),
@@ -98,7 +95,7 @@ fn tracked_table(items: &[TrackedItem]) -> String {
         [name, kind, effect, result, time_or_dash(since_unix_ms), reason]
     };
     let headings = ["TRACKED", "KIND", "WEIGHT", "RESULT", "SINCE", ""].map(|it| (it, Left));
-    format_columns(headings, &items.iter().map(row).collect::<Vec<_>>(), "")
+    format_optional_columns(headings, &items.iter().map(row).collect::<Vec<_>>())
 }
 
 fn real_server_table(status: &StatusResponse, node: &NodeStatus) -> String {
@@ -116,9 +113,6 @@ fn real_server_table(status: &StatusResponse, node: &NodeStatus) -> String {
             ]);
         }
     }
-    if rows.is_empty() {
-        return String::new();
-    }
     let headings = ["REAL SERVER", "SERVICE", "WEIGHT", "STATE", ""].map(|it| (it, Left));
-    format_columns(headings, &rows, "")
+    format_optional_columns(headings, &rows)
 }

@@ -14,5 +14,5 @@ pub(crate) fn render_table(operators: &[Operator]) -> String {
     let rows: Vec<[String; 5]> = operators.iter().map(row).collect();
     let headings =
         [("OPERATOR", Left), ("ROLE", Left), ("EXPIRES", Left), ("CREATED BY", Left), ("ID", Left)];
-    format_columns(headings, &rows, "")
+    format_columns(headings, &rows)
 }

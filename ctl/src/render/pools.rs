@@ -6,7 +6,7 @@ use lvsmesh_core::model::text;
 use lvsmesh_proto::v1::{PoolServer, PoolStatus, RemovedServers};
 
 use super::Align::{Left, Right};
-use super::{format_columns, or_dash};
+use super::{format_columns, format_optional_columns, or_dash};
 
 /// Renders a line for each pool in which a change starts to drain removed real servers.
 pub(crate) fn drain_notes(draining: &[RemovedServers]) -> String {
@@ -34,7 +34,7 @@ pub(super) fn pool_table(pools: &[PoolStatus], wide: bool) -> String {
     let rows: Vec<_> = pools.iter().filter(is_shown).map(row).collect();
     let headings =
         [("POOL", Left), ("SOURCE", Left), ("REAL SERVERS", Right), ("STATE", Left), ("", Left)];
-    if rows.is_empty() { String::new() } else { format_columns(headings, &rows, "") }
+    format_optional_columns(headings, &rows)
 }
 
 /// Renders the pools, and then their real servers.
@@ -50,6 +50,6 @@ pub(crate) fn render_pools(pools: &[PoolStatus]) -> String {
     match (pools.is_empty(), rows.is_empty()) {
         (true, _) => "the document has no pool\n".to_owned(),
         (false, true) => pool_table(pools, true),
-        (false, false) => pool_table(pools, true) + "\n" + &format_columns(headings, &rows, ""),
+        (false, false) => pool_table(pools, true) + "\n" + &format_columns(headings, &rows),
     }
 }

@@ -21,6 +21,6 @@ pub(crate) fn render_table(paths: &[v1::ProbedPath]) -> String {
     };
     let causes: BTreeSet<String> =
         paths.iter().filter(|it| !it.cause.is_empty()).map(describe).collect();
-    format_columns(headings, &paths.iter().map(row).collect::<Vec<_>>(), "")
+    format_columns(headings, &paths.iter().map(row).collect::<Vec<_>>())
         + &String::from_iter(causes)
 }

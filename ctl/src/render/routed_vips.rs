@@ -5,7 +5,7 @@ use lvsmesh_core::routed_vips::Bfd;
 use lvsmesh_proto::v1::{DirectorRoute, VipStatus};
 
 use super::Align::{Left, Right};
-use super::format_columns;
+use super::format_optional_columns;
 
 /// Renders one row per director of each routed group. Returns an empty string if no group is routed.
 pub(super) fn render_table<'a>(vips: impl Iterator<Item = &'a VipStatus>) -> String {
@@ -17,22 +17,16 @@ pub(super) fn render_table<'a>(vips: impl Iterator<Item = &'a VipStatus>) -> Str
             rows.push([&name, "none", "", "", "", "", ""].map(str::to_owned));
         }
     }
-    if rows.is_empty() {
-        return String::new();
-    }
-    format_columns(
-        [
-            ("ROUTED VIP", Left),
-            ("DIRECTOR", Left),
-            ("ROUTE", Left),
-            ("BGP", Left),
-            ("BFD", Left),
-            ("PACKETS/S", Right),
-            ("", Left),
-        ],
-        &rows,
-        "",
-    )
+    let headings = [
+        ("ROUTED VIP", Left),
+        ("DIRECTOR", Left),
+        ("ROUTE", Left),
+        ("BGP", Left),
+        ("BFD", Left),
+        ("PACKETS/S", Right),
+        ("", Left),
+    ];
+    format_optional_columns(headings, &rows)
 }
 
 fn route_row(group: String, route: &DirectorRoute) -> [String; 7] {

@@ -69,10 +69,8 @@ pub(crate) fn render_simulation(simulation: &Simulation) -> String {
         }));
     }
     if !rows.is_empty() {
-        text += &format!(
-            "\n{}",
-            format_columns([("SERVICE", Left), ("", Left), ("", Left)], &rows, "")
-        );
+        text +=
+            &format!("\n{}", format_columns([("SERVICE", Left), ("", Left), ("", Left)], &rows));
     }
     for line in unnoticed {
         text += &format!(

@@ -67,7 +67,7 @@ pub(crate) fn render_summary(name: &str, backup: &Backup) -> String {
         document.vips.len(),
         document.pools.len(),
         document.services.len(),
-        format_columns(headings, &rows, ""),
+        format_columns(headings, &rows),
     )
 }
 

@@ -16,7 +16,9 @@ use super::Align::{Left, Right};
 use super::pools::pool_table;
 use super::service_health::ServiceHealth;
 use super::vip_holder::{self, format_group_table, format_pending_failback};
-use super::{causes, directors, format_columns, node, or_dash, pending_change, routed_vips, time};
+use super::{
+    causes, directors, format_optional_columns, node, or_dash, pending_change, routed_vips, time,
+};
 
 /// Renders the status, with the summary first. `wide` adds the drains, every warning, and details that are normally
 /// omitted.
@@ -115,9 +117,6 @@ fn vip_table(vips: &[VipStatus], wide: bool) -> String {
 }
 
 fn service_table(services: &[ServiceStatus], vips: &[VipStatus], wide: bool) -> String {
-    if services.is_empty() {
-        return String::new();
-    }
     // A service and its real servers share columns, so that failures are easy to scan for.
     let mut rows: Vec<[String; 4]> = Vec::new();
     let on_trial: BTreeSet<&String> =
@@ -136,7 +135,7 @@ fn service_table(services: &[ServiceStatus], vips: &[VipStatus], wide: bool) -> 
         rows.extend(sorry.iter().flat_map(|sorry| sorry_pool_rows(sorry, wide)));
     }
     let headings = [("SERVICE", Left), ("", Left), ("", Left), ("", Left)];
-    format_columns(headings, &rows, "")
+    format_optional_columns(headings, &rows)
 }
 
 /// Returns the rows of a sorry pool and its real servers. Real servers on standby are listed only if `wide`.
@@ -181,18 +180,8 @@ fn drain_table(drains: &[DrainStatus]) -> String {
         [it.what.clone(), services, it.author.clone(), since, until, message]
     };
     let rows: Vec<[String; 6]> = drains.iter().map(row).collect();
-    if rows.is_empty() {
-        return String::new();
-    }
-    let headings = [
-        ("DRAINED", Left),
-        ("SERVICES", Left),
-        ("BY", Left),
-        ("SINCE", Left),
-        ("UNTIL", Left),
-        ("", Left),
-    ];
-    format_columns(headings, &rows, "")
+    let headings = ["DRAINED", "SERVICES", "BY", "SINCE", "UNTIL", ""].map(|it| (it, Left));
+    format_optional_columns(headings, &rows)
 }
 
 fn override_table(overrides: &[OverrideStatus]) -> String {
@@ -201,12 +190,8 @@ fn override_table(overrides: &[OverrideStatus]) -> String {
         [it.what.clone(), it.verdict.clone(), it.author.clone(), end, it.message.replace('\n', " ")]
     };
     let rows: Vec<[String; 5]> = overrides.iter().map(row).collect();
-    if rows.is_empty() {
-        return String::new();
-    }
-    let headings =
-        [("OVERRIDE", Left), ("SET TO", Left), ("BY", Left), ("UNTIL", Left), ("", Left)];
-    format_columns(headings, &rows, "")
+    let headings = ["OVERRIDE", "SET TO", "BY", "UNTIL", ""].map(|it| (it, Left));
+    format_optional_columns(headings, &rows)
 }
 
 /// Renders the director table, and the node table unless it would list the same nodes.

@@ -30,7 +30,7 @@ pub(crate) fn render_table(tokens: &[Token]) -> String {
         ("FROM", Left),
         ("CREATED BY", Left),
     ];
-    format_columns(headings, &rows, "")
+    format_columns(headings, &rows)
 }
 
 /// Returns the command that a new machine runs to join. The default port is omitted.

@@ -25,7 +25,6 @@ pub(crate) fn render_trace(trace: &TraceResponse) -> String {
     text += &format_columns(
         [("AT MS", Right), ("TOOK MS", Right), ("NODE", Left), ("WHAT", Left)],
         &rows,
-        "",
     );
     let notes: String = nodes.iter().filter_map(node_note).collect();
     if !notes.is_empty() {

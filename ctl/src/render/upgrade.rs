@@ -5,7 +5,7 @@ use lvsmesh_proto::v1::{GetUpgradeResponse, NodeVersion};
 use serde::Serialize;
 
 use super::Align::{Left, Right};
-use super::format_columns;
+use super::{format_columns, or_dash};
 
 pub(crate) fn render_upgrade_status(status: &GetUpgradeResponse) -> String {
     let GetUpgradeResponse { cluster_version, latest, nodes, pending, .. } = status;
@@ -15,13 +15,12 @@ pub(crate) fn render_upgrade_status(status: &GetUpgradeResponse) -> String {
             "" => "up to date".to_owned(),
             error => format!("unreachable: {error}"),
         };
-        let or_dash = |text: &str| if text.is_empty() { "-" } else { text }.to_owned();
         let level = if node.level == 0 { "-".to_owned() } else { node.level.to_string() };
         [node.name.clone(), or_dash(&node.version), or_dash(&node.commit), level, state]
     };
     let headings =
         [("NODE", Left), ("VERSION", Left), ("COMMIT", Left), ("LEVEL", Right), ("STATE", Left)];
-    let rows = format_columns(headings, &nodes.iter().map(row).collect::<Vec<_>>(), "");
+    let rows = format_columns(headings, &nodes.iter().map(row).collect::<Vec<_>>());
     if cluster_version >= latest {
         return format!("cluster version {cluster_version}, finalized\n\n{rows}");
     }

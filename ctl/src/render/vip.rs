@@ -88,27 +88,19 @@ pub(crate) fn render_vip_status(
         if !is_wide {
             continue;
         }
-        let split_brain = split_brain_lines(document, status, vip, observed);
-        let fences = describe_fences(vip.attach, observed);
-        let fences: Vec<&str> = fences.iter().map(String::as_str).collect();
         let set = if has_named_sets {
             format!(", failover_set: {}", vip.failover_set)
         } else {
             String::new()
         };
         text += &format!("\n{} (attach: {}{set})\n", vip.name, vip.attach.name());
-        let policy = no_quorum_lines(document, status, vip);
-        let policy: Vec<&str> = policy.iter().map(String::as_str).collect();
-        let failback_lines = [describe_failback(document.fleet.failback, observed)];
-        let failback_lines = failback_lines.each_ref().map(String::as_str);
-        let failover_lines = describe_failover_time(observed, status);
-        let failover_lines: Vec<&str> = failover_lines.iter().map(String::as_str).collect();
-        let blocks: [(&str, &[&str]); 5] = [
-            ("failover", &failover_lines),
-            ("fencing", &fences),
-            ("split brain", &split_brain),
-            ("no quorum", &policy),
-            ("failback", &failback_lines),
+        let split_brain = split_brain_lines(document, status, vip, observed);
+        let blocks: [(&str, Vec<String>); 5] = [
+            ("failover", Vec::from_iter(describe_failover_time(observed, status))),
+            ("fencing", describe_fences(vip.attach, observed)),
+            ("split brain", split_brain.into_iter().map(str::to_owned).collect()),
+            ("no quorum", no_quorum_lines(document, status, vip)),
+            ("failback", vec![describe_failback(document.fleet.failback, observed)]),
         ];
         for (heading, lines) in blocks {
             for (index, line) in lines.iter().enumerate() {

@@ -20,7 +20,7 @@ pub(super) fn format_group_table<const N: usize>(
             row.insert(1, SetName::new(&vip.failover_set).to_string());
         }
     }
-    format_rows(&headings, &rows, "")
+    format_rows(&headings, &rows)
 }
 
 /// Formats the Raft term in which the holder got the group. A named failover set has none.
