@@ -1,17 +1,20 @@
 //! Output of `lvsctl context list`.
 
+use serde::Serialize;
+
 use super::Align::Left;
 use super::{format_columns, or_dash};
 
-#[derive(Debug)]
+/// A saved context, as JSON and YAML output has it.
+#[derive(Debug, Serialize)]
 pub(crate) struct ContextRow {
-    pub(crate) is_current: bool,
     pub(crate) name: String,
+    pub(crate) in_use: bool,
+    pub(crate) fleet: String,
     pub(crate) operator: String,
     pub(crate) role: String,
-    pub(crate) expires_at: String,
-    pub(crate) endpoints: String,
-    pub(crate) fleet: String,
+    pub(crate) until: String,
+    pub(crate) endpoints: Vec<String>,
 }
 
 /// Renders one row per context, with a star on the current one. The fleet is shown only if `wide`.
@@ -20,24 +23,18 @@ pub(crate) fn render_table(contexts: &[ContextRow], wide: bool) -> String {
         .iter()
         .map(|context| {
             [
-                if context.is_current { "*" } else { "" }.to_owned(),
+                if context.in_use { "*" } else { "" }.to_owned(),
                 context.name.clone(),
                 or_dash(&context.operator),
                 or_dash(&context.role),
-                or_dash(&context.expires_at),
-                or_dash(&context.endpoints),
+                or_dash(&context.until),
+                or_dash(&context.endpoints.join(", ")),
                 if wide { or_dash(&context.fleet) } else { String::new() },
             ]
         })
         .collect();
-    let headings = [
-        ("", Left),
-        ("CONTEXT", Left),
-        ("OPERATOR", Left),
-        ("ROLE", Left),
-        ("EXPIRES", Left),
-        ("AGENTS", Left),
-        (if wide { "FLEET" } else { "" }, Left),
-    ];
+    let fleet = if wide { "FLEET" } else { "" };
+    let headings =
+        ["", "CONTEXT", "OPERATOR", "ROLE", "EXPIRES", "AGENTS", fleet].map(|it| (it, Left));
     format_columns(headings, &rows)
 }

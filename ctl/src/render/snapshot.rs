@@ -1,20 +1,18 @@
 //! The summary of a snapshot, for `lvsctl snapshot`.
 
-use lvsmesh_core::model::Role;
+use lvsmesh_core::model::{Member, Role};
 use lvsmesh_proto::backup::Backup;
 use serde::Serialize;
 
 use super::Align::{Left, Right};
 use super::{format_columns, time};
 
-fn member_roles(backup: &Backup, index: usize) -> String {
-    let member = backup.state.members().nth(index);
+fn member_roles(member: &Member) -> String {
     let role_name = |role: &Role| match role {
         Role::Director => "director",
         Role::RealServer => "realserver",
     };
-    let roles = member.into_iter().flat_map(|member| member.roles.iter().map(role_name));
-    roles.collect::<Vec<_>>().join(", ")
+    member.roles.iter().map(role_name).collect::<Vec<_>>().join(", ")
 }
 
 fn raft_role(backup: &Backup, id: u64) -> &'static str {
@@ -40,19 +38,10 @@ pub(crate) fn render_summary(name: &str, backup: &Backup) -> String {
     } else {
         ""
     };
-    let rows: Vec<[String; 5]> = state
-        .members()
-        .enumerate()
-        .map(|(index, member)| {
-            [
-                member.name.clone(),
-                member.id.0.to_string(),
-                member_roles(backup, index),
-                raft_role(backup, member.id.0).to_owned(),
-                member.grpc.to_string(),
-            ]
-        })
-        .collect();
+    let row = |node: NodeJson<'_>| {
+        [node.name.to_owned(), node.id.to_string(), node.roles, node.raft.to_owned(), node.address]
+    };
+    let rows: Vec<[String; 5]> = nodes(backup).map(row).collect();
     let headings =
         [("NODE", Left), ("ID", Right), ("ROLES", Left), ("RAFT", Left), ("ADDRESS", Left)];
     format!(
@@ -97,15 +86,18 @@ pub(crate) struct NodeJson<'a> {
     address: String,
 }
 
-pub(crate) fn json<'a>(file: &'a str, backup: &'a Backup) -> Json<'a> {
-    let Backup { header, state } = backup;
-    let nodes = state.members().enumerate().map(|(index, member)| NodeJson {
+fn nodes(backup: &Backup) -> impl Iterator<Item = NodeJson<'_>> {
+    backup.state.members().map(move |member| NodeJson {
         name: &member.name,
         id: member.id.0,
-        roles: member_roles(backup, index),
+        roles: member_roles(member),
         raft: raft_role(backup, member.id.0),
         address: member.grpc.to_string(),
-    });
+    })
+}
+
+pub(crate) fn json<'a>(file: &'a str, backup: &'a Backup) -> Json<'a> {
+    let Backup { header, state } = backup;
     Json {
         file,
         fleet: state.fleet(),
@@ -123,6 +115,6 @@ pub(crate) fn json<'a>(file: &'a str, backup: &'a Backup) -> Json<'a> {
             .iter()
             .map(|service| service.name.as_str())
             .collect(),
-        nodes: nodes.collect(),
+        nodes: nodes(backup).collect(),
     }
 }

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
-use lvsmesh_proto::v1::{Event, Traffic, WatchTrafficResponse};
+use lvsmesh_proto::v1::{Event, WatchTrafficResponse};
 use serde::Serialize;
 
 use super::{counted, time};
@@ -43,8 +43,7 @@ impl View {
         if self.connection_rates.len() == MAX_SAMPLES {
             self.connection_rates.pop_front();
         }
-        self.connection_rates
-            .push_back((sample.unix_ms, sum_connection_rates(&sample).connections_per_second));
+        self.connection_rates.push_back((sample.unix_ms, sum_connection_rates(&sample)));
         let failovers = sample.events.iter().filter(|event| event.kind.starts_with("vips-"));
         for event in failovers {
             // After a reconnect, the new agent repeats earlier events.
@@ -178,12 +177,9 @@ fn header_lines(sample: &WatchTrafficResponse, max_concerns: usize) -> Vec<Style
     lines
 }
 
-fn sum_connection_rates(sample: &WatchTrafficResponse) -> Traffic {
-    let mut sum = Traffic::default();
-    for traffic in sample.services.iter().filter_map(|service| service.traffic.as_ref()) {
-        sum.connections_per_second += traffic.connections_per_second;
-    }
-    sum
+fn sum_connection_rates(sample: &WatchTrafficResponse) -> u64 {
+    let traffic = sample.services.iter().filter_map(|service| service.traffic.as_ref());
+    traffic.map(|it| it.connections_per_second).sum()
 }
 
 /// A line of text with its ANSI SGR colour parameters.

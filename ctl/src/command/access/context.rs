@@ -8,7 +8,7 @@ use crate::config::file::ConfigFile;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
-use crate::render;
+use crate::render::context::{ContextRow, render_table};
 
 /// Switch between fleets.
 #[derive(Debug, clap::Subcommand)]
@@ -64,45 +64,15 @@ fn render_context_result(options: &Options, name: &str, text: String) -> Result<
 
 fn list_contexts(contexts: &Contexts, options: &Options) -> Result<Outcome, Failure> {
     let current = contexts.current_name()?;
-    let mut entries = Vec::new();
+    let mut rows = Vec::new();
     for name in contexts.names()? {
-        let file = contexts.read(&name)?;
+        let ConfigFile { fleet, operator, role, cert_expires_at: until, endpoints, .. } =
+            contexts.read(&name)?;
         let in_use = name == current;
-        entries.push((name, in_use, file));
+        rows.push(ContextRow { name, in_use, fleet, operator, role, until, endpoints });
     }
-    let json = entries.iter().map(context_json).collect::<Vec<_>>();
-    let table = || {
-        let rows = entries.iter().map(|(name, in_use, file)| {
-            let ConfigFile { operator, role, cert_expires_at, endpoints, fleet, .. } = file.clone();
-            render::context::ContextRow {
-                is_current: *in_use,
-                name: name.clone(),
-                operator,
-                role,
-                expires_at: cert_expires_at,
-                endpoints: endpoints.join(", "),
-                fleet,
-            }
-        });
-        render::context::render_table(&rows.collect::<Vec<_>>(), options.format().is_wide())
-    };
-    format_output(options.format(), &json, table).map(Outcome::success)
-}
-
-#[derive(Debug, Serialize)]
-struct ContextJson<'a> {
-    name: &'a str,
-    in_use: bool,
-    fleet: &'a str,
-    operator: &'a str,
-    role: &'a str,
-    until: &'a str,
-    endpoints: &'a [String],
-}
-
-fn context_json((name, in_use, file): &(String, bool, ConfigFile)) -> ContextJson<'_> {
-    let ConfigFile { fleet, operator, role, cert_expires_at, endpoints, .. } = file;
-    ContextJson { name, in_use: *in_use, fleet, operator, role, until: cert_expires_at, endpoints }
+    let table = || render_table(&rows, options.format().is_wide());
+    format_output(options.format(), &rows, table).map(Outcome::success)
 }
 
 #[derive(Debug, Serialize)]

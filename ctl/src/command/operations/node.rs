@@ -180,7 +180,7 @@ async fn declare_down(
         })
         .await?;
     let survivor = &response.survivor;
-    let json = DownJson { name: &name, answer: &response };
+    let json = AnswerJson { name: &name, answer: &response };
     let text = format_output(format, &json, || match response.unchanged {
         _ if !response.voters.is_empty() => {
             let voters = response.voters.join(", ");
@@ -224,7 +224,7 @@ async fn remove_node(
             }
         })
         .await?;
-    let json = RemovedJson { name: &name, answer: &response };
+    let json = AnswerJson { name: &name, answer: &response };
     let text = format_output(format, &json, || {
         let pools_note = match response.pools.as_slice() {
             [] => String::new(),
@@ -283,15 +283,8 @@ struct CanStopJson<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct DownJson<'a> {
+struct AnswerJson<'a, A> {
     name: &'a str,
     #[serde(flatten)]
-    answer: &'a v1::DeclareNodeDownResponse,
-}
-
-#[derive(Debug, Serialize)]
-struct RemovedJson<'a> {
-    name: &'a str,
-    #[serde(flatten)]
-    answer: &'a v1::RemoveNodeResponse,
+    answer: &'a A,
 }

@@ -1,6 +1,6 @@
 use lvsmesh_proto::v1::{
     Concern, DirectorTraffic, RealServerStatus, RealServerTraffic, ServiceStatus, ServiceTraffic,
-    StatusResponse, Summary, VipStatus,
+    StatusResponse, Summary, Traffic, VipStatus,
 };
 
 use super::*;
