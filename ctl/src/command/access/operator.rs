@@ -78,6 +78,31 @@ impl Operator {
     }
 }
 
+/// Returns a private key, which stays on this machine, and the signing request that the fleet receives.
+pub(super) fn generate_key() -> Result<(KeyPair, Vec<u8>), Failure> {
+    let key_error =
+        |error: rcgen::Error| Failure::failed(format!("cannot generate a key: {error}"));
+    let key = KeyPair::generate().map_err(key_error)?;
+    let request = CertificateParams::default().serialize_request(&key).map_err(key_error)?;
+    Ok((key, request.der().to_vec()))
+}
+
+/// Returns the login for the certificate that the fleet has issued for `key`.
+pub(super) fn login_file(response: &v1::CreateOperatorResponse, key: &KeyPair) -> ConfigFile {
+    let operator = response.operator.clone().unwrap_or_default();
+    ConfigFile {
+        endpoints: response.endpoints.clone(),
+        ca: Some(Pem::Text(response.authority.clone())),
+        cert: Some(Pem::Text(response.certificate.clone())),
+        key: Some(Pem::Text(key.serialize_pem())),
+        insecure: false,
+        fleet: response.fleet.clone(),
+        operator: operator.name,
+        role: operator.role,
+        cert_expires_at: time(operator.end_unix_ms),
+    }
+}
+
 async fn create_operator(
     client: &Client,
     format: Format,
@@ -97,39 +122,25 @@ async fn create_operator(
             },
         ));
     }
-    let key_error =
-        |error: rcgen::Error| Failure::failed(format!("cannot generate a key: {error}"));
-    let key = KeyPair::generate().map_err(key_error)?;
-    // The private key stays on this machine. The fleet receives only the signing request.
-    let request = CertificateParams::default().serialize_request(&key).map_err(key_error)?;
+    let (key, csr) = generate_key()?;
     let request = v1::CreateOperatorRequest {
         name,
         role,
         lifetime_ms: u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX),
-        request: request.der().to_vec(),
+        request: csr,
     };
     let response = client
         .call_mutating(Retry::Never, request, async |control, request| {
             control.create_operator(request).await
         })
         .await?;
+    let login = login_file(&response, &key);
     let operator = response.operator.unwrap_or_default();
     let pem_files = [
-        ("ca.pem", response.authority.clone()),
-        ("cert.pem", response.certificate.clone()),
+        ("ca.pem", response.authority),
+        ("cert.pem", response.certificate),
         ("key.pem", key.serialize_pem()),
     ];
-    let login = ConfigFile {
-        endpoints: response.endpoints,
-        ca: Some(Pem::Text(response.authority)),
-        cert: Some(Pem::Text(response.certificate)),
-        key: Some(Pem::Text(key.serialize_pem())),
-        insecure: false,
-        fleet: response.fleet,
-        operator: operator.name.clone(),
-        role: operator.role.clone(),
-        cert_expires_at: time(operator.end_unix_ms),
-    };
     if to_stdout {
         return Ok(Outcome::success(login.to_yaml()));
     }

@@ -3,16 +3,15 @@
 use std::path::PathBuf;
 
 use lvsmesh_proto::v1;
-use rcgen::{CertificateParams, KeyPair};
+use rcgen::KeyPair;
 
 use crate::client::Client;
 use crate::command::access::context;
-use crate::config::file::ConfigFile;
+use crate::command::access::operator::{generate_key, login_file};
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::print_stderr;
 use crate::private_file::write_private;
-use crate::render::time;
 use crate::tls::{Certificates, Pem};
 
 /// A new private key for the operator, which stays on this machine, and its certificate signing request.
@@ -23,11 +22,7 @@ pub(super) struct LoginRenewal {
 
 impl LoginRenewal {
     pub(super) fn new() -> Result<Self, Failure> {
-        let key_error =
-            |error: rcgen::Error| Failure::failed(format!("cannot generate a key: {error}"));
-        let key = KeyPair::generate().map_err(key_error)?;
-        let request = CertificateParams::default().serialize_request(&key).map_err(key_error)?;
-        Ok(Self { key, csr: request.der().to_vec() })
+        generate_key().map(|(key, csr)| Self { key, csr })
     }
 
     /// Saves the renewed certificate and key in the current context, or else in a new file. Returns a client that uses
@@ -38,21 +33,11 @@ impl LoginRenewal {
         options: &Options,
         old_client: Client,
     ) -> Result<Client, Failure> {
+        let mut login = login_file(&response, &self.key);
         let operator = response.operator.unwrap_or_default();
         let [ca, cert, key] =
             [response.authority, response.certificate, self.key.serialize_pem()].map(Pem::Text);
         let client = old_client.with_certificates(Certificates::read(&ca, &cert, &key)?);
-        let mut login = ConfigFile {
-            endpoints: response.endpoints,
-            ca: Some(ca),
-            cert: Some(cert),
-            key: Some(key),
-            insecure: false,
-            fleet: response.fleet,
-            operator: operator.name.clone(),
-            role: operator.role,
-            cert_expires_at: time(operator.end_unix_ms),
-        };
         if let Some((name, old_login)) =
             options.active_login().filter(|(_, old_login)| old_login.operator == operator.name)
         {
