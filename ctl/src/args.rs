@@ -130,7 +130,7 @@ mod tests {
             assert_eq!(name, "status");
             assert_eq!(args.options.connection.endpoint, ["a", "b:1"]);
             assert!(args.options.connection.insecure);
-            assert_eq!(args.options.requested_format(), Some(Format::Json));
+            assert_eq!(args.options.format(), Format::Json);
         }
     }
 

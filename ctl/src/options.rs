@@ -27,17 +27,13 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Returns the output format, which defaults to a table.
+    /// Returns the output format, which defaults to a table. JSONPath implies JSON.
     pub(crate) fn format(&self) -> Format {
-        self.requested_format().unwrap_or(Format::Table)
-    }
-
-    /// Returns the format given with `-o`, if any. JSONPath implies JSON.
-    pub(crate) fn requested_format(&self) -> Option<Format> {
-        self.output.as_ref().map(|output| match output {
-            OutputSpec::Format(format) => *format,
-            OutputSpec::JsonPath(_) => Format::Json,
-        })
+        match &self.output {
+            None => Format::Table,
+            Some(OutputSpec::Format(format)) => *format,
+            Some(OutputSpec::JsonPath(_)) => Format::Json,
+        }
     }
 
     /// Returns the output format for `--watch`, which does not support JSONPath.

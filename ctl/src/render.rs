@@ -99,6 +99,11 @@ fn format_rows(headings: &[(&str, Align)], rows: &[impl AsRef<[String]>]) -> Str
     lines.iter().map(line).collect()
 }
 
+/// Formats `ADDRESS:PORT`, with an IPv6 address in brackets.
+pub(crate) fn format_endpoint(address: &str, port: u32) -> String {
+    if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
+}
+
 /// Returns `text`, or `-` if it is empty, because a blank cell looks like an error.
 fn or_dash(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { text.to_owned() }

@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use lvsmesh_core::model::text;
 
+pub(super) fn parse_deadline(text: &str) -> Result<Duration, &'static str> {
+    text::parse_duration(text).ok_or("expected a number with a unit, such as 90s or 10m")
+}
+
 /// Like [`parse_duration_with_days`], but also accepts zero, which needs no unit.
 pub(super) fn parse_duration_or_zero(text: &str) -> Result<Duration, &'static str> {
     if text == "0" || text::parse_duration(text) == Some(Duration::ZERO) {

@@ -32,9 +32,8 @@ fn unique_candidates<'a>(
 pub(super) fn candidates(names: Names, line: &CommandLine) -> Vec<CompletionCandidate> {
     match names {
         Names::Nodes | Names::Directors => {
-            let is_director = |it: &v1::NodeStatus| it.is_director();
             let nodes = line.fetch_status().nodes.into_iter();
-            let nodes = nodes.filter(|node| names == Names::Nodes || is_director(node));
+            let nodes = nodes.filter(|node| names == Names::Nodes || node.is_director());
             nodes.map(|node| candidate(&node.name, &node.roles.join(", "))).collect()
         }
         Names::Services => {

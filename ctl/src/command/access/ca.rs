@@ -10,6 +10,7 @@ use lvsmesh_proto::v1;
 
 use crate::client::{Client, Retry};
 use crate::command::consent;
+use crate::command::duration::parse_deadline;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -46,10 +47,6 @@ pub(crate) struct Rotate {
     /// Timeout for --wait. Exits with 8; the rotation continues.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_deadline, requires = "wait")]
     deadline: Duration,
-}
-
-fn parse_deadline(text: &str) -> Result<Duration, &'static str> {
-    text::parse_duration(text).ok_or("expected a number with a unit, such as 90s or 10m")
 }
 
 impl Ca {

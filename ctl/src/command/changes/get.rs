@@ -11,7 +11,7 @@ use crate::command::inspect::watch::WatchOption;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Format, Outcome, STALE_WARNING, format_output, to_yaml};
+use crate::output::{Format, Outcome, STALE_WARNING, to_json, to_yaml};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -214,7 +214,7 @@ fn render_document(
         Format::Table | Format::Wide | Format::Yaml => {
             (format!("{}{}", header("# "), to_yaml(&Tree(&tree))?), String::new())
         }
-        Format::Json => (format_output(Format::Json, &Tree(&tree), String::new)?, header("")),
+        Format::Json => (to_json(&Tree(&tree))?, header("")),
     };
     Ok(Outcome { stderr: note, ..Outcome::success(text) }.with_stale_warning(stale))
 }

@@ -13,7 +13,7 @@ use super::strictness::Strictness;
 use crate::completion_argument_kinds;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Format, Outcome, format_output, to_yaml};
+use crate::output::{Format, Outcome, to_json, to_yaml};
 use crate::render::abridged;
 use lvsmesh_interop::import;
 use lvsmesh_interop::import::build_document::ImportSettings;
@@ -142,35 +142,28 @@ fn parse_node_file(text: &str) -> Result<(String, PathBuf), String> {
 
 impl Import {
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let format = options.format();
         match self {
-            Self::Keepalived(arguments) => {
-                import_keepalived(options.requested_format(), &arguments)
-            }
+            Self::Keepalived(arguments) => import_keepalived(format, &arguments),
             Self::Ipvsadm { file, import_options } => {
                 require_vip_interface(&import_options)?;
                 let names = validated_import_settings(&import_options)?;
                 let Text { name, text, .. } = files::read(&file)?;
-                render_import(
-                    options.requested_format(),
-                    import_options.apply_trial(import::ipvsadm::import(&name, &text, &names)),
-                    &import_options,
-                )
+                let imported = import::ipvsadm::import(&name, &text, &names);
+                render_import(format, import_options.apply_trial(imported), &import_options)
             }
             Self::Kernel { node, import_options } => {
                 require_vip_interface(&import_options)?;
                 let names = validated_import_settings(&import_options)?;
                 let response = options.client()?.fetch_ipvs_table(node).await?;
-                render_import(
-                    options.requested_format(),
-                    import_options.apply_trial(import::live_ipvs_table::import(&response, &names)),
-                    &import_options,
-                )
+                let imported = import::live_ipvs_table::import(&response, &names);
+                render_import(format, import_options.apply_trial(imported), &import_options)
             }
         }
     }
 }
 
-fn import_keepalived(format: Option<Format>, import: &Keepalived) -> Result<Outcome, Failure> {
+fn import_keepalived(format: Format, import: &Keepalived) -> Result<Outcome, Failure> {
     let named = import.node.iter().map(|(name, file)| (Some(name.clone()), file));
     let nameless = import.files.iter().map(|file| (None, file));
     let mut sources = Vec::new();
@@ -239,25 +232,21 @@ fn validated_import_settings(import_options: &ImportOptions) -> Result<ImportSet
 /// without a VIP group is an error, because applying it would empty a fleet. One that lacks a service is an error too,
 /// but is printed.
 fn render_import(
-    format: Option<Format>,
+    format: Format,
     imported: import::Import,
     import_options: &ImportOptions,
 ) -> Result<Outcome, Failure> {
     let import::Import { document, report, .. } = imported;
     let tree = document::encode(&document);
     let stdout = match format {
-        None | Some(Format::Table | Format::Wide | Format::Yaml) => to_yaml(&Tree(&tree))?,
-        Some(Format::Json) => format_output(Format::Json, &Tree(&tree), String::new)?,
+        Format::Table | Format::Wide | Format::Yaml => to_yaml(&Tree(&tree))?,
+        Format::Json => to_json(&Tree(&tree))?,
     };
     let stderr = match &import_options.report {
         None => report.text(),
         Some(file) => {
             let is_json = file.extension().is_some_and(|extension| extension == "json");
-            let report = if is_json {
-                format_output(Format::Json, &report.json(), String::new)?
-            } else {
-                report.text()
-            };
+            let report = if is_json { to_json(&report.json())? } else { report.text() };
             std::fs::write(file, report).map_err(|error| {
                 Failure::failed(format!("cannot write {}: {error}", file.display()))
             })?;

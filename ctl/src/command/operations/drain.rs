@@ -8,13 +8,13 @@ pub(crate) mod wait;
 
 use std::time::Duration;
 
-use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use crate::client::{Client, Retry};
 use crate::command::changes::submit_revision::{check_message_len, local_author};
 use crate::command::consent;
+use crate::command::duration::parse_deadline;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -107,10 +107,6 @@ enum DeadlineAction {
     /// Take it out of the IPVS table until `undrain`, and exit with 0. Resets its TCP connections, and moves UDP
     /// senders and persistent clients.
     Close,
-}
-
-fn parse_deadline(text: &str) -> Result<Duration, &'static str> {
-    text::parse_duration(text).ok_or("expected a number with a unit, such as 90s or 10m")
 }
 
 impl ServiceFilter {

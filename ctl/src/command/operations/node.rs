@@ -73,19 +73,14 @@ pub(crate) enum Node {
 
 impl Node {
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let format = options.format();
         match self {
             Self::List(watch) => watch.run_or_watch(options, list_nodes).await,
-            Self::Describe { name } => {
-                describe_node(&options.client()?, options.format(), &name).await
-            }
-            Self::CanStop { name } => {
-                check_can_stop(&options.client()?, options.format(), &name).await
-            }
-            Self::Down { name, yes } => {
-                declare_down(&options.client()?, options.format(), name, yes).await
-            }
+            Self::Describe { name } => describe_node(&options.client()?, format, &name).await,
+            Self::CanStop { name } => check_can_stop(&options.client()?, format, &name).await,
+            Self::Down { name, yes } => declare_down(&options.client()?, format, name, yes).await,
             Self::Remove { name, yes, force } => {
-                remove_node(&options.client()?, options.format(), name, yes, force).await
+                remove_node(&options.client()?, format, name, yes, force).await
             }
         }
     }

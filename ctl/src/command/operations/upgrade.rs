@@ -45,19 +45,19 @@ impl Upgrade {
             consent::require(&harm, &details.concat())?;
         }
         let request = v1::FinalizeUpgradeRequest { unverified_author: local_author() };
-        let v1::FinalizeUpgradeResponse { from, to } = client
+        let response = client
             .call_mutating(Retry::Idempotent, request, async |control, request| {
                 control.finalize_upgrade(request).await
             })
             .await?;
-        let json = v1::FinalizeUpgradeResponse { from, to };
+        let (from, to) = (response.from, response.to);
         let table = || match from == to {
             true => format!("the cluster version is already {to}; nothing changed\n"),
             false => format!(
                 "cluster version raised from {from} to {to}; nodes can no longer be downgraded\n"
             ),
         };
-        let outcome = Outcome::success(format_output(format, &json, table)?);
+        let outcome = Outcome::success(format_output(format, &response, table)?);
         Ok(if asks { outcome } else { outcome.with_warnings(&status.warnings) })
     }
 }

@@ -90,10 +90,8 @@ pub(super) async fn collect_all_nodes(
 ) {
     let mut nodes: Vec<&v1::NodeStatus> = status.nodes.iter().collect();
     // Directors come first, so that the size limit drops other nodes' files.
-    let is_director = |node: &v1::NodeStatus| node.is_director();
-    nodes.sort_by_key(|node| (!is_director(node), node.name.clone()));
-    let requests =
-        iter(nodes).map(|node| collect_node(client, node, is_director(node), &status.answered_by));
+    nodes.sort_by_key(|node| (!node.is_director(), node.name.clone()));
+    let requests = iter(nodes).map(|node| collect_node(client, node, &status.answered_by));
     let mut responses = requests.buffered(MAX_CONCURRENT_NODE_QUERIES);
     while let Some(BundleContents { files, collection_errors }) = responses.next().await {
         collected.files.extend(files);
@@ -101,12 +99,7 @@ pub(super) async fn collect_all_nodes(
     }
 }
 
-async fn collect_node(
-    client: &Client,
-    node: &v1::NodeStatus,
-    is_director: bool,
-    via_node: &str,
-) -> BundleContents {
+async fn collect_node(client: &Client, node: &v1::NodeStatus, via_node: &str) -> BundleContents {
     let mut collected = BundleContents::default();
     let name = &node.name;
     let folder = format!("nodes/{name}");
@@ -129,7 +122,7 @@ async fn collect_node(
         collected.add_file(format!("{folder}/log.txt"), response.log);
         collected.add_file(format!("{folder}/metrics.txt"), response.metrics);
     }
-    if is_director {
+    if node.is_director() {
         let table = client.fetch_ipvs_table(name.clone());
         if let Some(response) =
             collected.ok_or_record(&format!("the IPVS table of {name}"), table.await)

@@ -8,7 +8,9 @@ use crate::error::Failure;
 use crate::options::Options;
 use crate::output::PerNode;
 use crate::output::{Outcome, format_output};
-use lvsmesh_interop::ipvsadm::listing::timeouts_and_sync_daemon;
+use lvsmesh_interop::ipvsadm::listing::timeouts_and_sync_daemon::{
+    daemons, daemons_json, timeouts, timeouts_json,
+};
 
 /// Print the connection timeouts as `ipvsadm -L --timeout` does. With --all, one line for each director.
 #[derive(Debug, clap::Args)]
@@ -26,25 +28,13 @@ pub(crate) struct Daemon {
 
 impl Timeouts {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        show_config(
-            options,
-            &self.node_selection,
-            timeouts_and_sync_daemon::timeouts,
-            timeouts_and_sync_daemon::timeouts_json,
-        )
-        .await
+        show_config(options, &self.node_selection, timeouts, timeouts_json).await
     }
 }
 
 impl Daemon {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
-        show_config(
-            options,
-            &self.node_selection,
-            timeouts_and_sync_daemon::daemons,
-            timeouts_and_sync_daemon::daemons_json,
-        )
-        .await
+        show_config(options, &self.node_selection, daemons, daemons_json).await
     }
 }
 

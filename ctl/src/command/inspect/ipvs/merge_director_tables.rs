@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use lvsmesh_proto::v1::{IpvsDestination, IpvsService, IpvsStatistics, ListIpvsResponse};
 
+use crate::render::format_endpoint;
+
 /// Returns the merged table, and one line for each difference between the directors.
 pub(super) fn merge_tables(tables: &[ListIpvsResponse]) -> (ListIpvsResponse, Vec<String>) {
     let (mut merged, mut differences) = (ListIpvsResponse::default(), Vec::new());
@@ -54,10 +56,6 @@ fn format_service(service: &IpvsService) -> String {
         0 => format!("{protocol} {}", format_endpoint(&service.address, service.port)),
         mark => format!("fwmark {mark}{}", if service.ipv6 { " ipv6" } else { "" }),
     }
-}
-
-fn format_endpoint(address: &str, port: u32) -> String {
-    if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
 }
 
 fn merge_service(

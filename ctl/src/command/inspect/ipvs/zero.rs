@@ -74,19 +74,12 @@ impl Zero {
 }
 
 fn parse_selector(named: &ServiceSelector) -> Result<Option<v1::IpvsService>, Failure> {
-    let ServiceSelector {
-        tcp_service,
-        udp_service,
-        sctp_service,
-        fwmark_service,
-        fwmark_service_6,
-    } = named;
     let candidates = [
-        ("-t", tcp_service, ""),
-        ("-u", udp_service, ""),
-        ("--sctp-service", sctp_service, ""),
-        ("-f", fwmark_service, ""),
-        ("-f", fwmark_service_6, " -6"),
+        ("-t", &named.tcp_service, ""),
+        ("-u", &named.udp_service, ""),
+        ("--sctp-service", &named.sctp_service, ""),
+        ("-f", &named.fwmark_service, ""),
+        ("-f", &named.fwmark_service_6, " -6"),
     ];
     let arguments = candidates
         .iter()

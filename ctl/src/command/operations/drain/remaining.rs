@@ -6,7 +6,7 @@ use std::fmt;
 use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_proto::v1;
 
-use crate::render::{abridged, counted};
+use crate::render::{abridged, counted, format_endpoint};
 
 /// Maximum number of services that a message names.
 const MAX_NAMED: usize = 10;
@@ -79,11 +79,7 @@ impl Remaining {
         let mut persistent_clients = 0;
         for destination in &service.destinations {
             let v1::IpvsDestination { address, port, active, inactive, .. } = destination;
-            let endpoint = match address.contains(':') {
-                true => format!("[{address}]:{port}"),
-                false => format!("{address}:{port}"),
-            };
-            if !drained.contains(endpoint.as_str()) {
+            if !drained.contains(format_endpoint(address, *port).as_str()) {
                 continue;
             }
             // The kernel reports every UDP flow as inactive. An inactive TCP connection is closing.

@@ -9,9 +9,10 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use self::wait::{POLL_INTERVAL, Waiter};
-use super::{DrainTarget, ServiceFilter, call_drain, director, parse_deadline};
+use super::{DrainTarget, ServiceFilter, call_drain, director};
 use crate::client::Client;
 use crate::command::changes::submit_revision::local_author;
+use crate::command::duration::parse_deadline;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
