@@ -117,10 +117,7 @@ impl Client {
     }
 
     pub(crate) async fn fetch_status(&self) -> Result<v1::StatusResponse, Failure> {
-        self.call(v1::StatusRequest::default(), async |control, request| {
-            control.status(request).await
-        })
-        .await
+        self.call(v1::StatusRequest::default(), ControlClient::status).await
     }
 
     /// Fetches the IPVS table of `node`, or of the holder if `node` is empty.
@@ -129,7 +126,7 @@ impl Client {
         node: String,
     ) -> Result<v1::ListIpvsResponse, Failure> {
         let request = v1::ListIpvsRequest { node, count_connections: false };
-        self.call(request, async |control, request| control.list_ipvs(request).await).await
+        self.call(request, ControlClient::list_ipvs).await
     }
 
     async fn call_endpoint<Q, A>(

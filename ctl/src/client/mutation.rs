@@ -79,8 +79,7 @@ impl Client {
         request: v1::ApplyRequest,
     ) -> Result<v1::ApplyResponse, Failure> {
         let retry = Retry::for_request_id(&request.request_id).unless_dry_run(request.dry_run);
-        self.call_mutating(retry, request, async |control, request| control.apply(request).await)
-            .await
+        self.call_mutating(retry, request, ControlClient::apply).await
     }
 
     /// Tries each endpoint once. Stores the first attempt whose outcome is unknown in `unsettled`.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use lvsmesh_proto::internal::status::RealServerState;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use tokio::time::timeout;
 
 use crate::args::Args;
@@ -73,31 +74,20 @@ impl CommandLine {
 
     pub(super) fn fetch_revisions(&self) -> Vec<v1::Revision> {
         let request = v1::HistoryRequest { limit: MAX_REVISIONS };
-        let call = async |client: &Client| {
-            let call =
-                client.call(request, async |control, request| control.history(request).await);
-            call.await
-        };
+        let call = async |client: &Client| client.call(request, ControlClient::history).await;
         self.query_or_default(call).revisions
     }
 
     pub(super) fn fetch_tokens(&self) -> Vec<v1::Token> {
         let request = v1::ListTokensRequest {};
-        let call = async |client: &Client| {
-            let call =
-                client.call(request, async |control, request| control.list_tokens(request).await);
-            call.await
-        };
+        let call = async |client: &Client| client.call(request, ControlClient::list_tokens).await;
         self.query_or_default(call).tokens
     }
 
     pub(super) fn fetch_operators(&self) -> Vec<v1::Operator> {
         let request = v1::ListOperatorsRequest {};
-        let call = async |client: &Client| {
-            let call = client
-                .call(request, async |control, request| control.list_operators(request).await);
-            call.await
-        };
+        let call =
+            async |client: &Client| client.call(request, ControlClient::list_operators).await;
         self.query_or_default(call).operators
     }
 

@@ -3,6 +3,7 @@
 mod rpcs_per_command;
 
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use rpcs_per_command::{ALL_COMMANDS, CommandRpcs};
 
 use crate::command::changes::submit_revision::local_author;
@@ -70,5 +71,5 @@ impl Auth {
 
 async fn fetch_identity(options: &Options) -> Result<v1::WhoAmIResponse, Failure> {
     let request = v1::WhoAmIRequest { unverified_author: local_author() };
-    options.client()?.call(request, async |control, request| control.who_am_i(request).await).await
+    options.client()?.call(request, ControlClient::who_am_i).await
 }

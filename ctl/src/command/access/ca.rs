@@ -7,6 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use crate::client::{Client, Retry};
 use crate::command::consent;
@@ -65,9 +66,7 @@ impl Ca {
                 let renewal = renewal::LoginRenewal::new()?;
                 let request = v1::RotateAuthorityRequest { without, renewal: renewal.csr.clone() };
                 let mut rotation = client
-                    .call_mutating(Retry::Idempotent, request, async |control, request| {
-                        control.rotate_authority(request).await
-                    })
+                    .call_mutating(Retry::Idempotent, request, ControlClient::rotate_authority)
                     .await?;
                 if !rotation.ending.is_empty() {
                     let names: Vec<&str> =
@@ -101,11 +100,7 @@ async fn confirm_rotation(client: &Client) -> Result<(), Failure> {
         return Ok(());
     }
     let fleet = client.fetch_status().await?.fleet;
-    let listed = client
-        .call(v1::ListOperatorsRequest {}, async |control, request| {
-            control.list_operators(request).await
-        })
-        .await?;
+    let listed = client.call(v1::ListOperatorsRequest {}, ControlClient::list_operators).await?;
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let valid = listed.operators.iter().filter(|it| u128::from(it.end_unix_ms) > now_ms);
     let names: BTreeSet<&str> = valid.map(|it| it.name.as_str()).collect();
@@ -133,7 +128,7 @@ async fn wait_until_login_accepted(client: Client) -> Client {
 
 async fn list_certificates(client: &Client) -> Result<v1::ListCertificatesResponse, Failure> {
     let request = v1::ListCertificatesRequest {};
-    client.call(request, async |control, request| control.list_certificates(request).await).await
+    client.call(request, ControlClient::list_certificates).await
 }
 
 /// Waits until only the new CA is trusted, and prints which nodes the rotation is waiting for.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lvsmesh_core::model::text::parse_duration;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use rcgen::{CertificateParams, KeyPair};
 use serde::Serialize;
 
@@ -129,11 +130,8 @@ async fn create_operator(
         lifetime_ms: u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX),
         request: csr,
     };
-    let response = client
-        .call_mutating(Retry::Never, request, async |control, request| {
-            control.create_operator(request).await
-        })
-        .await?;
+    let response =
+        client.call_mutating(Retry::Never, request, ControlClient::create_operator).await?;
     let login = login_file(&response, &key);
     let operator = response.operator.unwrap_or_default();
     let pem_files = [
@@ -177,9 +175,7 @@ async fn create_operator(
 
 async fn list_operators(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let request = v1::ListOperatorsRequest {};
-    let response = client
-        .call(request, async |control, request| control.list_operators(request).await)
-        .await?;
+    let response = client.call(request, ControlClient::list_operators).await?;
     let text = format_output(format, &response.operators, || {
         render::operator_certificates::render_table(&response.operators)
     })?;
@@ -192,11 +188,8 @@ async fn revoke_operator(
     name_or_id: String,
 ) -> Result<Outcome, Failure> {
     let request = v1::RevokeOperatorRequest { which: name_or_id };
-    let response = client
-        .call_mutating(Retry::Never, request, async |control, request| {
-            control.revoke_operator(request).await
-        })
-        .await?;
+    let response =
+        client.call_mutating(Retry::Never, request, ControlClient::revoke_operator).await?;
     let table = || {
         let line = |operator: &v1::Operator| {
             format!("certificate {} of {} revoked\n", operator.id, operator.name)

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use serde::Serialize;
 
 use super::operator::parse_lifetime;
@@ -83,11 +84,7 @@ async fn create_token(client: &Client, format: Format, args: Create) -> Result<O
         names: name,
         from,
     };
-    let response = client
-        .call_mutating(Retry::Never, request, async |control, request| {
-            control.create_token(request).await
-        })
-        .await?;
+    let response = client.call_mutating(Retry::Never, request, ControlClient::create_token).await?;
     let text = format_output(format, &response, || render::token::join_command(&response))?;
     let is_for_director = response.token.iter().flat_map(|it| &it.roles).any(|it| it == "director");
     let stderr = if is_for_director { DIRECTOR_NOTE.to_owned() } else { String::new() };
@@ -96,8 +93,7 @@ async fn create_token(client: &Client, format: Format, args: Create) -> Result<O
 
 async fn list_tokens(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let request = v1::ListTokensRequest {};
-    let response =
-        client.call(request, async |control, request| control.list_tokens(request).await).await?;
+    let response = client.call(request, ControlClient::list_tokens).await?;
     let text =
         format_output(format, &response.tokens, || render::token::render_table(&response.tokens))?;
     Ok(Outcome::success(text).with_stale_warning(response.stale))
@@ -105,11 +101,7 @@ async fn list_tokens(client: &Client, format: Format) -> Result<Outcome, Failure
 
 async fn revoke_token(client: &Client, format: Format, id: String) -> Result<Outcome, Failure> {
     let request = v1::RevokeTokenRequest { id: id.clone() };
-    client
-        .call_mutating(Retry::Never, request, async |control, request| {
-            control.revoke_token(request).await
-        })
-        .await?;
+    client.call_mutating(Retry::Never, request, ControlClient::revoke_token).await?;
     let json = Json { id: &id };
     let table = || format!("token {id} revoked\n");
     format_output(format, &json, table).map(Outcome::success)

@@ -1,6 +1,7 @@
 //! `lvsctl confirm`.
 
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use serde::Serialize;
 
 use super::submit_revision::{local_author, new_request_id};
@@ -32,9 +33,7 @@ impl Confirm {
         let request = v1::ConfirmRequest { revision, unverified_author, request_id };
         let response = options
             .client()?
-            .call_mutating(Retry::for_request_id(&id), request, async |control, request| {
-                control.confirm(request).await
-            })
+            .call_mutating(Retry::for_request_id(&id), request, ControlClient::confirm)
             .await?;
         let revision = response.revision;
         let json = Json { revision };

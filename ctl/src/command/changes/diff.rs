@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use lvsmesh_core::document::{self, secrets};
 use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use serde::Serialize;
 
 use super::get::{DesiredState, fetch_revision};
@@ -96,10 +97,7 @@ fn compare(old: &Document, new: &Document) -> (Vec<String>, bool) {
 /// Shows the pending kernel changes of `node`, or of all nodes if `node` is empty.
 async fn diff_kernels(node: String, options: &Options) -> Result<Outcome, Failure> {
     let request = v1::PlanRequest { node, ..v1::PlanRequest::default() };
-    let response = options
-        .client()?
-        .call(request, async |control, request| control.plan(request).await)
-        .await?;
+    let response = options.client()?.call(request, ControlClient::plan).await?;
     let nodes = &response.nodes;
     let json = KernelJson { revision: response.revision, nodes };
     let table = || {

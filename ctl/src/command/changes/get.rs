@@ -5,6 +5,7 @@ use lvsmesh_core::document::{self, Draft, Value};
 use lvsmesh_core::model::{Connections, Document, NoQuorum};
 use lvsmesh_core::version::Feature;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use crate::client::Client;
 use crate::command::inspect::watch::WatchOption;
@@ -96,15 +97,13 @@ impl Get {
 /// Calls the `Get` RPC. Revision 0 is the latest.
 async fn call_get(client: &Client, revision: u64) -> Result<v1::GetResponse, Failure> {
     let request = v1::GetRequest { revision };
-    client.call(request, async |control, request| control.get(request).await).await
+    client.call(request, ControlClient::get).await
 }
 
 /// Gets the latest revision, and tries the other endpoints after a stale response.
 pub(crate) async fn call_get_fresh(client: &Client) -> Result<v1::GetResponse, Failure> {
     let request = v1::GetRequest { revision: 0 };
-    client
-        .call_fresh(request, async |control, request| control.get(request).await, |it| it.stale)
-        .await
+    client.call_fresh(request, ControlClient::get, |it| it.stale).await
 }
 
 /// Gets the newest `limit` revisions, and tries the other endpoints after a stale response.
@@ -113,9 +112,7 @@ pub(crate) async fn call_history_fresh(
     limit: u32,
 ) -> Result<v1::HistoryResponse, Failure> {
     let request = v1::HistoryRequest { limit };
-    client
-        .call_fresh(request, async |control, request| control.history(request).await, |it| it.stale)
-        .await
+    client.call_fresh(request, ControlClient::history, |it| it.stale).await
 }
 
 #[derive(Debug)]

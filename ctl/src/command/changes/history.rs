@@ -4,6 +4,7 @@ mod filter;
 
 use clap::builder::ArgPredicate;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use crate::client::Client;
 use crate::command::inspect::watch::WatchOption;
@@ -86,8 +87,7 @@ impl History {
         let limit =
             if self.filter.has_any_filter() || self.range.is_limited() { 0 } else { self.limit };
         let request = v1::HistoryRequest { limit };
-        let history =
-            client.call(request, async |control, request| control.history(request).await).await?;
+        let history = client.call(request, ControlClient::history).await?;
         if !self.filter.has_any_filter() {
             return Ok(history);
         }

@@ -3,6 +3,7 @@
 use lvsmesh_core::document::secrets::placeholder_faults;
 use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::submit_revision::local_author;
 use crate::client::Client;
@@ -15,8 +16,7 @@ pub(crate) async fn refuse(client: &Client, document: &Document) -> Result<(), F
         return Ok(());
     }
     let request = v1::WhoAmIRequest { unverified_author: local_author() };
-    let caller =
-        client.call(request, async |control, request| control.who_am_i(request).await).await?;
+    let caller = client.call(request, ControlClient::who_am_i).await?;
     if caller.permissions.iter().any(|it| it.call == "Apply" && !it.allowed) {
         return Ok(());
     }

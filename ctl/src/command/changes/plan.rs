@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::get::fetch_revision_to_change;
 use super::submit_revision::local_author;
@@ -49,9 +50,7 @@ impl Plan {
         let document = Some(v1::Document::from(&latest.resolve(&draft)));
         let request = v1::PlanRequest { document, expected_revision, ..Default::default() };
         let try_request = try_change.then(|| request.clone());
-        let call_plan = async |request| {
-            client.call(request, async |control, request| control.plan(request).await).await
-        };
+        let call_plan = async |request| client.call(request, ControlClient::plan).await;
         let mut response = call_plan(request).await?;
         response.stale |= !latest.stale_warning.is_empty() || response.revision < latest.revision;
         response.warnings.extend(draft.kept_mode_warnings(&latest.document));

@@ -9,6 +9,7 @@ use lvsmesh_core::change::preview::simulate;
 use lvsmesh_core::command::Candidate;
 use lvsmesh_core::model::{Role, text};
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use crate::client::Client;
 use crate::completion_argument_kinds::Names;
@@ -109,8 +110,7 @@ pub(crate) async fn simulate_live_fleet(
 ) -> Result<v1::Simulation, Failure> {
     let failures = v1::NodeFailures { nodes: kill };
     let request = v1::PlanRequest { simulate: Some(failures), ..Default::default() };
-    let response =
-        client.call(request, async |control, request| control.plan(request).await).await?;
+    let response = client.call(request, ControlClient::plan).await?;
     Ok(response.simulation.unwrap_or_default())
 }
 

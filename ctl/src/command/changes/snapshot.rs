@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use lvsmesh_proto::backup::{self, Backup};
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::get::call_get_fresh;
 use super::submit_revision::{self, RunMode};
@@ -85,7 +86,7 @@ async fn save_snapshot(
 ) -> Result<Outcome, Failure> {
     let request = v1::SaveSnapshotRequest { stale };
     let mut stream = client
-        .open_stream(request, async |control, request| control.save_snapshot(request).await)
+        .open_stream(request, ControlClient::save_snapshot)
         .await
         .map_err(|failure| if failure.lacks_quorum { unconfirmed_snapshot() } else { failure })?;
     let mut bytes = Vec::new();

@@ -6,6 +6,7 @@ use std::process::Command;
 use futures_util::future::join_all;
 use lvsmesh_core::doctor::{Check, Finding};
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use serde::Deserialize;
 
 use crate::client::Client;
@@ -133,8 +134,7 @@ pub(crate) async fn diagnose_node(
         return unreachable_report(format!("its agent is unreachable from {via_node}"));
     }
     let request = v1::ExamineRequest { node: name.clone() };
-    let report =
-        client.call(request, async |control, request| control.examine(request).await).await;
+    let report = client.call(request, ControlClient::examine).await;
     report.unwrap_or_else(|failure| unreachable_report(failure.message))
 }
 

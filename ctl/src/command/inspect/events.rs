@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::builder::ArgPredicate;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use tokio::time::sleep;
 use tokio_stream::StreamExt as _;
 
@@ -50,9 +51,7 @@ impl Events {
             self.uncommitted || matches!(format, Format::Table | Format::Wide);
         let limit = if self.range.until.is_some() { 0 } else { self.limit };
         let request = v1::ListEventsRequest { limit, include_uncommitted };
-        let response = client
-            .call(request, async |control, request| control.list_events(request).await)
-            .await?;
+        let response = client.call(request, ControlClient::list_events).await?;
         let mut cursor = Cursor::new(self.range.since.unwrap_or(0));
         let mut events = cursor.advance(response.events);
         events.retain(|event| self.range.contains(event.unix_ms));
@@ -88,8 +87,7 @@ async fn follow_events(
     let mut notice = StaleNotice::default();
     loop {
         let request = v1::WatchEventsRequest { after: cursor.last_number(), include_uncommitted };
-        let opened = client
-            .open_stream(request, async |control, request| control.watch_events(request).await);
+        let opened = client.open_stream(request, ControlClient::watch_events);
         match opened.await {
             Ok(mut stream) => {
                 // An agent without a leader accepts the stream, and ends it only later.

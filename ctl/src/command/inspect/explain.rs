@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use lvsmesh_core::document::reading::nearest;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::watch::WatchOption;
 use crate::client::Client;
@@ -62,8 +63,7 @@ async fn explain(
     format: Format,
     request: &v1::ExplainRequest,
 ) -> Result<Outcome, Failure> {
-    let result =
-        client.call(request.clone(), async |control, request| control.explain(request).await).await;
+    let result = client.call(request.clone(), ControlClient::explain).await;
     let response = match result {
         Err(failure) if failure.exit_code == Exit::NotFound && request.real_server.is_empty() => {
             return explain_vip_group(client, format, &request.service).await;

@@ -2,6 +2,7 @@
 
 use std::process::{Command, Stdio};
 
+use lvsmesh_proto::v1::control_client::ControlClient;
 use lvsmesh_proto::v1::{OpenPageRequest, OpenPageResponse};
 use qrcodegen::{QrCode, QrCodeEcc};
 
@@ -30,10 +31,7 @@ impl Open {
         let node = self.node.unwrap_or_default();
         let request = OpenPageRequest { node, ..OpenPageRequest::default() };
         // A retry only creates a second link, which is harmless.
-        let response = options
-            .client()?
-            .call(request, async |control, request| control.open_page(request).await)
-            .await?;
+        let response = options.client()?.call(request, ControlClient::open_page).await?;
         let qr_code = if self.qr { render_qr_code(&response.link)? } else { String::new() };
         let text =
             format_output(format, &response, || format!("{qr_code}{}", render_link(&response)))?;

@@ -2,6 +2,7 @@
 
 use lvsmesh_proto::internal::status::HopResult;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use crate::client::Client;
 use crate::completion_argument_kinds::Names;
@@ -30,9 +31,7 @@ impl Probe {
         let request =
             v1::ProbeServiceRequest { service: service.clone(), real_server, node: String::new() };
         let client: Client = options.client()?;
-        let response = client
-            .call(request, async |control, request| control.probe_service(request).await)
-            .await?;
+        let response = client.call(request, ControlClient::probe_service).await?;
         let mut stderr: String =
             response.errors.iter().map(|error| format!("error: {error}\n")).collect();
         if response.paths.is_empty() {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use lvsmesh_core::health::service_health::Level;
 use lvsmesh_proto::internal::status::{RaftRole, Severity};
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Status as CallStatus};
 
@@ -131,13 +132,8 @@ pub(crate) fn no_quorum_message(status: &v1::StatusResponse) -> String {
 /// Prints each status that the agent streams, until standard output is closed. If the agent stops, reconnects to the
 /// next reachable one.
 async fn watch_status(client: &Client, format: Format) -> Result<Outcome, Failure> {
-    let open = async || {
-        client
-            .open_stream(v1::StatusRequest::default(), async |control, request| {
-                control.watch(request).await
-            })
-            .await
-    };
+    let open =
+        async || client.open_stream(v1::StatusRequest::default(), ControlClient::watch).await;
     let mut statuses = open().await?;
     let mut screen = WatchPrinter::new(format);
     loop {

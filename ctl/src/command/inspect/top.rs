@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::{Stream, stream};
+use lvsmesh_proto::v1::control_client::ControlClient;
 use lvsmesh_proto::v1::{WatchTrafficRequest, WatchTrafficResponse};
 use tokio::time::sleep;
 use tokio_stream::StreamExt as _;
@@ -77,8 +78,8 @@ fn traffic_updates(client: Client) -> impl Stream<Item = Result<TrafficUpdate, F
             source.client.rotate_endpoints();
             sleep(RECONNECT_DELAY).await;
         }
-        let call = async |control: &mut _, request| call_watch_traffic(control, request).await;
-        match source.client.open_stream(WatchTrafficRequest {}, call).await {
+        match source.client.open_stream(WatchTrafficRequest {}, ControlClient::watch_traffic).await
+        {
             Ok(mut samples) => match samples.next().await {
                 Some(Ok(sample)) => {
                     source = TrafficSource { stream: Some(samples), has_connected: true, ..source };
@@ -97,13 +98,6 @@ fn traffic_updates(client: Client) -> impl Stream<Item = Result<TrafficUpdate, F
             Err(failure) => Some((Err(failure), None)),
         }
     })
-}
-
-async fn call_watch_traffic(
-    control: &mut lvsmesh_proto::v1::control_client::ControlClient<tonic::transport::Channel>,
-    request: tonic::Request<WatchTrafficRequest>,
-) -> Result<tonic::Response<Streaming<WatchTrafficResponse>>, tonic::Status> {
-    control.watch_traffic(request).await
 }
 
 /// Prints one sample after another, for scripts and pipes.

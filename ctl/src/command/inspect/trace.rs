@@ -1,6 +1,7 @@
 //! `lvsctl trace`.
 
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
@@ -28,10 +29,7 @@ pub(crate) struct Trace {
 impl Trace {
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let request = v1::TraceRequest { revision: self.revision };
-        let response = options
-            .client()?
-            .call(request, async |control, request| control.trace(request).await)
-            .await?;
+        let response = options.client()?.call(request, ControlClient::trace).await?;
         format_output(options.format(), &response, || render::render_trace(&response))
             .map(Outcome::success)
     }

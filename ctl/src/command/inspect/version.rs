@@ -1,6 +1,7 @@
 //! `lvsctl version`.
 
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use lvsmesh_proto::version::{build, commit};
 use serde::Serialize;
 
@@ -17,10 +18,7 @@ pub(crate) struct Version {}
 impl Version {
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let request = v1::VersionRequest {};
-        let result = options
-            .client()?
-            .call(request, async |control, request| control.version(request).await)
-            .await;
+        let result = options.client()?.call(request, ControlClient::version).await;
         let agent = result.as_ref().ok();
         let json = Json {
             lvsctl: LVSCTL_VERSION,

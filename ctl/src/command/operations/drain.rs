@@ -9,6 +9,7 @@ pub(crate) mod wait;
 use std::time::Duration;
 
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use serde::Serialize;
 
 use crate::client::{Client, Retry};
@@ -133,8 +134,7 @@ impl DrainTarget {
         }
         let client = options.local_client()?;
         let request = v1::VersionRequest {};
-        let response =
-            client.call(request, async |control, request| control.version(request).await).await?;
+        let response = client.call(request, ControlClient::version).await?;
         Ok((client, response.node))
     }
 }
@@ -232,11 +232,7 @@ async fn call_drain(
     client: &Client,
     request: v1::DrainRequest,
 ) -> Result<v1::DrainResponse, Failure> {
-    client
-        .call_mutating(Retry::Idempotent, request, async |control, request| {
-            control.drain(request).await
-        })
-        .await
+    client.call_mutating(Retry::Idempotent, request, ControlClient::drain).await
 }
 
 #[derive(Debug, Serialize)]

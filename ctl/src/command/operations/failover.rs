@@ -2,6 +2,7 @@
 
 use lvsmesh_core::model::SetName;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::connection_loss;
 use crate::client::{Client, Retry};
@@ -47,11 +48,7 @@ impl Failover {
             vip: self.vip.unwrap_or_default(),
             ..Default::default()
         };
-        let response = client
-            .call_mutating(Retry::Never, request, async |control, request| {
-                control.failover(request).await
-            })
-            .await?;
+        let response = client.call_mutating(Retry::Never, request, ControlClient::failover).await?;
         let v1::FailoverResponse { from, to, failover_set, .. } = &response;
         let moved = (!from.is_empty() && from != to).then(|| SetName::new(failover_set));
         let warnings =

@@ -4,6 +4,7 @@ use lvsmesh_core::fleet::membership::suffices_for_strict;
 use lvsmesh_core::model::SetName;
 use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use serde::Serialize;
 
 use super::connection_loss;
@@ -169,11 +170,8 @@ async fn declare_down(
     }
     let request = v1::DeclareNodeDownRequest { name: name.clone() };
     // A retry could reach the other side of a partition.
-    let response = client
-        .call_mutating(Retry::Never, request, async |control, request| {
-            control.declare_node_down(request).await
-        })
-        .await?;
+    let response =
+        client.call_mutating(Retry::Never, request, ControlClient::declare_node_down).await?;
     let survivor = &response.survivor;
     let json = AnswerJson { name: &name, answer: &response };
     let text = format_output(format, &json, || match response.unchanged {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use crate::client::Retry;
 use crate::command::changes::submit_revision::{check_message_len, local_author};
@@ -75,11 +76,7 @@ impl Override {
                 refuse_outage,
                 allow_unknown: false,
             };
-            client
-                .call_mutating(Retry::Idempotent, request, async |control, request| {
-                    control.set_override(request).await
-                })
-                .await
+            client.call_mutating(Retry::Idempotent, request, ControlClient::set_override).await
         };
         let response = consent::send_guarded(self.yes, send, |it| &it.refused_outages).await?;
         let text = format_output(options.format(), &response, || self.render_result(&response))?;

@@ -1,6 +1,7 @@
 //! `lvsctl upgrade`.
 
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use crate::client::{Client, Retry};
 use crate::command::changes::submit_revision::local_author;
@@ -46,9 +47,7 @@ impl Upgrade {
         }
         let request = v1::FinalizeUpgradeRequest { unverified_author: local_author() };
         let response = client
-            .call_mutating(Retry::Idempotent, request, async |control, request| {
-                control.finalize_upgrade(request).await
-            })
+            .call_mutating(Retry::Idempotent, request, ControlClient::finalize_upgrade)
             .await?;
         let (from, to) = (response.from, response.to);
         let table = || match from == to {
@@ -65,7 +64,5 @@ impl Upgrade {
 pub(crate) async fn fetch_upgrade_status(
     client: &Client,
 ) -> Result<v1::GetUpgradeResponse, Failure> {
-    client
-        .call(v1::GetUpgradeRequest {}, async |control, request| control.get_upgrade(request).await)
-        .await
+    client.call(v1::GetUpgradeRequest {}, ControlClient::get_upgrade).await
 }

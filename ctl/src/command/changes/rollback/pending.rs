@@ -1,6 +1,7 @@
 //! `lvsctl rollback --pending`: undoes a revision only while it awaits confirmation.
 
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use crate::client::{Client, Retry};
 use crate::command::changes::submit_revision::{ChangeOptions, Wait, local_author, new_request_id};
@@ -42,9 +43,5 @@ async fn request_rollback(
         request_id: new_request_id(),
     };
     let retry = Retry::for_request_id(&request.request_id);
-    client
-        .call_mutating(retry, request, async |control, request| {
-            control.roll_back_pending(request).await
-        })
-        .await
+    client.call_mutating(retry, request, ControlClient::roll_back_pending).await
 }

@@ -6,6 +6,7 @@ use lvsmesh_core::command::{Drain, Override, Place, Verdict};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::backup::Backup;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use crate::client::{Client, Retry};
 use crate::command::changes::submit_revision::local_author;
@@ -78,11 +79,7 @@ impl<'a> Interventions<'a> {
                 allow_unknown: true,
                 ..Default::default()
             };
-            client
-                .call_mutating(Retry::Idempotent, request, async |control, request| {
-                    control.drain(request).await
-                })
-                .await?;
+            client.call_mutating(Retry::Idempotent, request, ControlClient::drain).await?;
         }
         for &(place, entry, lifetime_ms) in &self.overrides {
             let (weight, up) = match entry.verdict {
@@ -100,11 +97,7 @@ impl<'a> Interventions<'a> {
                 allow_unknown: true,
                 ..Default::default()
             };
-            client
-                .call_mutating(Retry::Idempotent, request, async |control, request| {
-                    control.set_override(request).await
-                })
-                .await?;
+            client.call_mutating(Retry::Idempotent, request, ControlClient::set_override).await?;
         }
         Ok(())
     }

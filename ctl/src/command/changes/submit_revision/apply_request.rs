@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::wait::WaitUntil;
 use crate::client::{Client, Retry};
@@ -141,11 +142,7 @@ impl ChangeRequest {
         let retry = Retry::for_request_id(&request.request_id).unless_dry_run(request.dry_run);
         let confirm_within_ms = u64::try_from(confirm_within.as_millis()).unwrap_or(u64::MAX);
         let request = v1::ApplyOnTrialRequest { change: Some(request), confirm_within_ms };
-        let response = client
-            .call_mutating(retry, request, async |control, request| {
-                control.apply_on_trial(request).await
-            })
-            .await?;
+        let response = client.call_mutating(retry, request, ControlClient::apply_on_trial).await?;
         let change = response.change.unwrap_or_default();
         // Somebody else's change may have followed at once.
         let trial = response.trial.filter(|trial| trial.revision == change.revision);

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use lvsmesh_common::consent::can_ask;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::ChangeRequest;
 use super::apply_request::file_request_prefix;
@@ -193,7 +194,7 @@ impl ChangeRequest {
             ..v1::PlanRequest::default()
         };
         super::check_request_len(&request)?;
-        match client.call(request, async |control, request| control.plan(request).await).await {
+        match client.call(request, ControlClient::plan).await {
             Err(failure) if failure.exit_code == Exit::TimedOut => {
                 let message =
                     format!("the change was not checked for outages: {}", failure.message);

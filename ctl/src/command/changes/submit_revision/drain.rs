@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use lvsmesh_core::change::drain_request;
 use lvsmesh_core::model::{Document, text};
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use crate::client::Client;
 use crate::command::changes::get::DesiredState;
@@ -41,8 +42,7 @@ pub(super) async fn wait(
     // The time starts again with a new leader.
     while started_at.elapsed() < time.saturating_mul(2).saturating_add(MARGIN) {
         let request = v1::StatusRequest { pool_servers: true, ..Default::default() };
-        let status =
-            client.call(request, async |control, request| control.status(request).await).await?;
+        let status = client.call(request, ControlClient::status).await?;
         if has_ended(change, &status) {
             return Ok(());
         }

@@ -2,6 +2,7 @@
 
 use futures_util::StreamExt as _;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use tokio_stream::iter;
 
 use super::super::doctor::diagnose_node;
@@ -41,12 +42,9 @@ pub(super) async fn collect_document_and_history(
     client: &Client,
     collected: &mut BundleContents,
 ) -> Option<v1::GetResponse> {
-    let get = client
-        .call(v1::GetRequest { revision: 0 }, async |control, request| control.get(request).await);
+    let get = client.call(v1::GetRequest { revision: 0 }, ControlClient::get);
     let get = collected.ok_or_record("the document", get.await);
-    let history = client.call(v1::HistoryRequest { limit: 0 }, async |control, request| {
-        control.history(request).await
-    });
+    let history = client.call(v1::HistoryRequest { limit: 0 }, ControlClient::history);
     let mut history = collected.ok_or_record("the history", history.await).unwrap_or_default();
     redact_fields::redact_history(&mut history);
     collected.add_file(
@@ -60,20 +58,18 @@ pub(super) async fn collect_document_and_history(
 pub(super) async fn collect_fleet_diagnostics(client: &Client, collected: &mut BundleContents) {
     let events = client.call(
         v1::ListEventsRequest { limit: 0, include_uncommitted: true },
-        async |control, request| control.list_events(request).await,
+        ControlClient::list_events,
     );
     if let Some(mut response) = collected.ok_or_record("the events", events.await) {
         response.events.iter_mut().for_each(redact_fields::redact_event);
         collected.add_file("events.txt", render::events::render_events(&response.events, true));
     }
-    let certificates = client.call(v1::ListCertificatesRequest {}, async |control, request| {
-        control.list_certificates(request).await
-    });
+    let certificates =
+        client.call(v1::ListCertificatesRequest {}, ControlClient::list_certificates);
     if let Some(response) = collected.ok_or_record("the certificates", certificates.await) {
         collected.add_file("certificates.txt", render::certificates::status_report(&response));
     }
-    let plan = client
-        .call(v1::PlanRequest::default(), async |control, request| control.plan(request).await);
+    let plan = client.call(v1::PlanRequest::default(), ControlClient::plan);
     if let Some(response) = collected.ok_or_record("pending kernel changes", plan.await) {
         let in_sync_text = format!("in sync with revision {}", response.revision);
         collected.add_file(
@@ -112,7 +108,7 @@ async fn collect_node(client: &Client, node: &v1::NodeStatus, via_node: &str) ->
         return collected;
     }
     let request = v1::DescribeRequest { node: name.clone() };
-    let described = client.call(request, async |control, request| control.describe(request).await);
+    let described = client.call(request, ControlClient::describe);
     if let Some(response) =
         collected.ok_or_record(&format!("log and metrics of {name}"), described.await)
     {

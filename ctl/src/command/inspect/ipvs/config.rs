@@ -1,6 +1,7 @@
 //! `lvsctl ipvs timeouts` and `daemon`: the global IPVS settings.
 
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use serde::Serialize;
 
 use super::node_selection::{NodeSelection, query_all_directors};
@@ -47,7 +48,7 @@ async fn show_config<T: Serialize>(
     let (client, format) = (options.client()?, options.format());
     let fetch_config = async |node| {
         let request = v1::GetIpvsConfigRequest { node };
-        client.call(request, async |control, request| control.get_ipvs_config(request).await).await
+        client.call(request, ControlClient::get_ipvs_config).await
     };
     if !selection.all {
         let response = fetch_config(selection.node.clone()).await?;

@@ -2,6 +2,7 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::node_selection::{NodeSelection, other_sets_warning, query_all_directors};
 use crate::client::Client;
@@ -75,9 +76,7 @@ pub(crate) async fn fetch_connections(
     filter: Option<v1::ConnectionFilter>,
 ) -> Result<v1::ListIpvsConnectionsResponse, Failure> {
     let request = v1::ListIpvsConnectionsRequest { node, filter: filter.clone() };
-    let mut stream = client
-        .open_stream(request, async |control, request| control.list_ipvs_connections(request).await)
-        .await?;
+    let mut stream = client.open_stream(request, ControlClient::list_ipvs_connections).await?;
     let mut combined = v1::ListIpvsConnectionsResponse::default();
     while let Some(chunk) = client.next_message(&mut stream).await? {
         if filter.is_some() && !chunk.filtered {

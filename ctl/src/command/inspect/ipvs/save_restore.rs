@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use serde::Serialize;
 
 use super::node_selection::other_sets_warning;
@@ -104,7 +105,7 @@ impl Restore {
             .call_mutating(
                 Retry::Never.unless_dry_run(dry_run),
                 request,
-                async |control, request| control.restore_ipvs(request).await,
+                ControlClient::restore_ipvs,
             )
             .await?;
         let text = format_output(options.format(), &response, || {

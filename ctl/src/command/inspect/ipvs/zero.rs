@@ -1,6 +1,7 @@
 //! `lvsctl ipvs zero`.
 
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::node_selection::{NodeSelection, UnreachableDirectors, query_all_directors};
 use crate::client::Retry;
@@ -52,11 +53,7 @@ impl Zero {
         let zero = async |node| {
             let request = v1::ZeroIpvsRequest { node, service: service.clone() };
             // Zeroing is idempotent.
-            client
-                .call_mutating(Retry::Idempotent, request, async |control, request| {
-                    control.zero_ipvs(request).await
-                })
-                .await
+            client.call_mutating(Retry::Idempotent, request, ControlClient::zero_ipvs).await
         };
         let (responses, unreachable) = match self.node_selection.all {
             true => query_all_directors(&client, zero).await?,

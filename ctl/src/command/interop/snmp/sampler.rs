@@ -6,6 +6,7 @@ use lvsmesh_core::model::Document;
 use lvsmesh_interop::snmp::{Indexes, Mib, Sample};
 use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::{own_node, version};
 use crate::client::Client;
@@ -38,11 +39,10 @@ impl<'a> Sampler<'a> {
         client.prefer_endpoint(|endpoint| {
             endpoint.parse::<SocketAddr>().is_ok_and(|it| own_node::is_local(it.ip()))
         });
-        let status = client.call_fresh(
-            v1::StatusRequest::default(),
-            async |control, request| control.status(request).await,
-            |status| self.own_status(status).is_err(),
-        );
+        let status =
+            client.call_fresh(v1::StatusRequest::default(), ControlClient::status, |status| {
+                self.own_status(status).is_err()
+            });
         let status = status.await?;
         let node = self.own_status(&status)?;
         self.node = Some(node.name.clone());

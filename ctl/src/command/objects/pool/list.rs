@@ -1,5 +1,6 @@
 //! `lvsctl pool list`.
 
+use lvsmesh_proto::v1::control_client::ControlClient;
 use lvsmesh_proto::v1::{PoolStatus, StatusRequest};
 use serde::Serialize;
 
@@ -24,11 +25,7 @@ struct Json<'a> {
 impl List {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let request = StatusRequest { pool_servers: true, ..StatusRequest::default() };
-        let mut pools = options
-            .client()?
-            .call(request, async |control, request| control.status(request).await)
-            .await?
-            .pools;
+        let mut pools = options.client()?.call(request, ControlClient::status).await?.pools;
         if let Some(name) = self.name {
             pools.retain(|pool| pool.name == name);
             if pools.is_empty() {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use lvsmesh_core::command::Announcement;
 use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 use serde::Serialize;
 
 use crate::client::{Client, Retry};
@@ -105,11 +106,7 @@ async fn call_drain_director(
         message,
         unverified_author: local_author(),
     };
-    client
-        .call_mutating(Retry::Idempotent, request, async |control, request| {
-            control.drain_director(request).await
-        })
-        .await
+    client.call_mutating(Retry::Idempotent, request, ControlClient::drain_director).await
 }
 
 async fn wait_until_idle(

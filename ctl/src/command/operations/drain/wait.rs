@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use lvsmesh_core::command::Announcement;
 use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::remaining::Remaining;
 use crate::client::Client;
@@ -183,10 +184,7 @@ async fn count_fleet_connections(
     let destinations: BTreeSet<&str> = destinations.iter().map(String::as_str).collect();
     let count_on_node = async |node: &str, is_routed: bool| {
         let request = v1::ListIpvsRequest { node: node.to_owned(), count_connections: true };
-        let mut table = client
-            .call(request, async |control, request| control.list_ipvs(request).await)
-            .await
-            .ok()?;
+        let mut table = client.call(request, ControlClient::list_ipvs).await.ok()?;
         table.services.retain(|it| {
             ServiceKey::try_from(it).is_ok_and(|key| routed.contains(&key.to_string())) == is_routed
         });

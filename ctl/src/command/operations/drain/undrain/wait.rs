@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use lvsmesh_core::command::Announcement;
 use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use crate::client::Client;
 use crate::command::inspect::watch::is_transient;
@@ -68,8 +69,7 @@ impl Waiter {
                 for real_server in target_servers(&status.nodes, candidate, target) {
                     let request =
                         v1::ExplainRequest { service: candidate.name.clone(), real_server };
-                    let call = client
-                        .call(request, async |control, request| control.explain(request).await);
+                    let call = client.call(request, ControlClient::explain);
                     explanations.push(call.await?);
                 }
             }
