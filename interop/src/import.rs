@@ -14,7 +14,7 @@ pub(crate) mod arbitrary;
 mod behaviour_differences;
 pub mod build_document;
 mod intermediate_model;
-pub(crate) mod ipvs_table;
+mod ipvs_table;
 pub mod ipvsadm;
 pub mod keepalived;
 mod ldirectord;

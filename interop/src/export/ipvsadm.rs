@@ -10,10 +10,10 @@ use lvsmesh_core::model::{
     Document, Listen, NewServers, NodeId, PoolIndex, PoolSource, Role, Service, SetName, VipIndex,
 };
 use lvsmesh_core::state::State;
+use lvsmesh_proto::v1::ListIpvsResponse;
 
 use super::Exported;
 use super::firewall_notes::{notrack_note, source_nat_note};
-use crate::import::ipvs_table::to_list_response;
 use crate::ipvsadm::listing::{Saved, save};
 
 /// Returns the rules for the IPVS table of a director that holds all VIPs, assuming that all real servers are healthy.
@@ -42,7 +42,9 @@ pub fn export(document: &Document) -> Exported {
     notes.extend(document.services.iter().filter(|it| it.source_nat).map(source_nat_note));
     notes.extend(notrack_note(document));
     let table = table(document);
-    let Saved { text, unsaid, refused } = save(&to_list_response(&table), false);
+    let services = table.iter().map(Into::into).collect();
+    let listed = ListIpvsResponse { services, ..Default::default() };
+    let Saved { text, unsaid, refused } = save(&listed, false);
     notes.extend(unsaid);
     notes.extend(refused.iter().map(|reason| format!("`ipvsadm -R` would fail at {reason}")));
     let (groups, pools) = (VipIndex::new(document), PoolIndex::new(document));

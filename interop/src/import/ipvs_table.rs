@@ -1,15 +1,14 @@
-//! Converts an IPVS table to a draft, and to the form of a `ListIpvs` response.
+//! Converts an IPVS table to a draft.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lvsmesh_core::kernel_diff::{Destination, Method, ServiceKey, ServiceSpec, Table};
+use lvsmesh_core::kernel_diff::{Destination, Method, ServiceKey, ServiceSpec};
 use lvsmesh_core::model::{
-    Encapsulation, Engine, Fleet, Forwarding, Listen, NoQuorum, Persistence, Pool, RealServer,
-    Scheduler, SchedulerFlag, Service, TunnelChecksum,
+    Engine, Fleet, Forwarding, Listen, NoQuorum, Persistence, Pool, RealServer, Scheduler,
+    SchedulerFlag, Service,
 };
-use lvsmesh_proto::v1;
 
 use super::intermediate_model::{Draft, Entry};
 use super::statement_results::Outcomes;
@@ -33,15 +32,11 @@ pub(crate) fn build_draft(rows: &[ServiceRow], outcomes: &mut Outcomes) -> Draft
 
 fn row_to_entry(row: &ServiceRow, outcomes: &mut Outcomes) -> Option<Entry> {
     let ServiceRow { key, spec, line_number, destinations } = row;
-    let (address, listen) = match *key {
+    let (address, ipv6, listen) = match *key {
         ServiceKey::Address { protocol, address, port } => {
-            (Some(address), Listen::Port { protocol, port })
+            (Some(address), address.is_ipv6(), Listen::Port { protocol, port })
         }
-        ServiceKey::Mark { mark, .. } => (None, Listen::Mark { mark, marking: None }),
-    };
-    let ipv6 = match *key {
-        ServiceKey::Address { address, .. } => address.is_ipv6(),
-        ServiceKey::Mark { ipv6, .. } => ipv6,
+        ServiceKey::Mark { ipv6, mark } => (None, ipv6, Listen::Mark { mark, marking: None }),
     };
     let matches_name = |scheduler: &Scheduler| scheduler.name() == spec.scheduler;
     let Some(scheduler) = Scheduler::ALL.into_iter().find(matches_name) else {
@@ -52,16 +47,11 @@ fn row_to_entry(row: &ServiceRow, outcomes: &mut Outcomes) -> Option<Entry> {
         skip_service(row, &reason, outcomes);
         return None;
     };
-    let engine = match &spec.engine {
-        None => None,
-        Some(name) => match Engine::ALL.into_iter().find(|engine| engine.name() == name) {
-            Some(engine) => Some(engine),
-            None => {
-                skip_service(row, &format!("unknown persistence engine `{name}`"), outcomes);
-                return None;
-            }
-        },
-    };
+    let engine = Engine::ALL.into_iter().find(|it| spec.engine.as_deref() == Some(it.name()));
+    if let (Some(name), None) = (&spec.engine, engine) {
+        skip_service(row, &format!("unknown persistence engine `{name}`"), outcomes);
+        return None;
+    }
     let persistence = if spec.flags & ServiceSpec::PERSISTENT == 0 {
         Persistence::default()
     } else {
@@ -131,65 +121,5 @@ const fn method_to_forwarding(method: Method) -> Option<Forwarding> {
         Method::Tunnel(encapsulation) => Some(Forwarding::Tunnel(encapsulation)),
         Method::Route => Some(Forwarding::Dr),
         Method::Local | Method::Bypass => None,
-    }
-}
-
-/// Converts a table to the response that an agent would return for it.
-pub(crate) fn to_list_response(table: &Table) -> v1::ListIpvsResponse {
-    let services = table.iter().map(|(key, service)| {
-        let identity = match *key {
-            ServiceKey::Address { protocol, address, port } => v1::IpvsService {
-                protocol: protocol.number().into(),
-                address: address.to_string(),
-                port: port.into(),
-                ipv6: address.is_ipv6(),
-                ..Default::default()
-            },
-            ServiceKey::Mark { ipv6, mark } => v1::IpvsService { mark, ipv6, ..Default::default() },
-        };
-        let spec = &service.spec;
-        v1::IpvsService {
-            scheduler: spec.scheduler.clone(),
-            flags: spec.flags,
-            timeout: spec.timeout,
-            netmask: spec.netmask,
-            engine: spec.engine.clone().unwrap_or_default(),
-            destinations: service.destinations.iter().map(destination_to_proto).collect(),
-            ..identity
-        }
-    });
-    v1::ListIpvsResponse { services: services.collect(), ..Default::default() }
-}
-
-fn destination_to_proto(
-    (socket_addr, destination): (&SocketAddr, &Destination),
-) -> v1::IpvsDestination {
-    let checksum_flags = |checksum: TunnelChecksum| match checksum {
-        TunnelChecksum::None => 0,
-        TunnelChecksum::Csum => 1,
-        TunnelChecksum::Remcsum => 2,
-    };
-    let (method, tunnel_type, tunnel_port, tunnel_flags) = match destination.method {
-        Method::Masq => (0, 0, 0, 0),
-        Method::Local => (1, 0, 0, 0),
-        Method::Tunnel(Encapsulation::Ipip) => (2, 0, 0, 0),
-        Method::Tunnel(Encapsulation::Gue { port, checksum }) => {
-            (2, 1, port.into(), checksum_flags(checksum))
-        }
-        Method::Tunnel(Encapsulation::Gre { checksum }) => (2, 2, 0, checksum_flags(checksum)),
-        Method::Route => (3, 0, 0, 0),
-        Method::Bypass => (4, 0, 0, 0),
-    };
-    v1::IpvsDestination {
-        address: socket_addr.ip().to_string(),
-        port: socket_addr.port().into(),
-        method,
-        weight: destination.weight,
-        upper_threshold: destination.upper,
-        lower_threshold: destination.lower,
-        tunnel_type,
-        tunnel_port,
-        tunnel_flags,
-        ..Default::default()
     }
 }
