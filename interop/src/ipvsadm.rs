@@ -8,6 +8,7 @@ pub(crate) mod normalize;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
+use std::str::SplitAsciiWhitespace;
 
 use lvsmesh_core::kernel_diff::ServiceSpec;
 use lvsmesh_proto::v1::{IpvsDestination, IpvsService};
@@ -47,7 +48,7 @@ pub fn read(text: &str) -> Result<Vec<IpvsService>, Vec<String>> {
 
 /// Parses the options that identify a service, such as `-t 192.0.2.1:80` or `-f 8 -6`.
 pub fn parse_service_selector(text: &str) -> Result<IpvsService, String> {
-    let options = Options::parse(text.split_ascii_whitespace().collect())?;
+    let options = Options::parse(text.split_ascii_whitespace())?;
     options.allow_only(&SELECTOR_OPTIONS)?;
     parse_selector_options(&options)
 }
@@ -74,9 +75,8 @@ pub enum Added {
 impl Rules {
     /// Parses one `-A` or `-a` rule and adds its service or real server.
     pub fn add(&mut self, line: &str) -> Result<Added, String> {
-        let mut words: Words = line.split_ascii_whitespace().collect();
-        let command = words.next().unwrap_or_default();
-        match command.as_str() {
+        let mut words = line.split_ascii_whitespace();
+        match words.next().unwrap_or_default() {
             "-A" | "--add-service" => {
                 let service = parse_service(&Options::parse(words)?)?;
                 let index = self.services.len();
@@ -114,27 +114,6 @@ pub(crate) const DUPLICATE_SERVICE: &str = "this service was already added";
 
 fn service_identity(service: &IpvsService) -> ServiceIdentity {
     (service.protocol, service.address.clone(), service.port, service.mark, service.ipv6)
-}
-
-/// The remaining words of a line, in reverse order.
-struct Words(Vec<String>);
-
-impl Words {
-    fn next(&mut self) -> Option<String> {
-        self.0.pop()
-    }
-
-    fn next_if(&mut self, predicate: impl FnOnce(&str) -> bool) -> Option<String> {
-        if self.0.last().is_some_and(|word| predicate(word)) { self.0.pop() } else { None }
-    }
-}
-
-impl<'a> FromIterator<&'a str> for Words {
-    fn from_iter<I: IntoIterator<Item = &'a str>>(words: I) -> Self {
-        let mut words: Vec<String> = words.into_iter().map(ToOwned::to_owned).collect();
-        words.reverse();
-        Self(words)
-    }
 }
 
 /// The supported options: long name, short name, and whether a value follows.
@@ -176,19 +155,20 @@ enum OptionValue {
 struct Options(Vec<(&'static str, String)>);
 
 impl Options {
-    fn parse(mut words: Words) -> Result<Self, String> {
+    fn parse(words: SplitAsciiWhitespace<'_>) -> Result<Self, String> {
+        let mut words = words.peekable();
         let mut options = Self(Vec::new());
         while let Some(word) = words.next() {
             let (name, inline_value) = match word.split_once('=') {
-                Some((name, value)) if name.starts_with("--") => (name, Some(value.to_owned())),
-                Some(_) | None => (word.as_str(), None),
+                Some((name, value)) if name.starts_with("--") => (name, Some(value)),
+                Some(_) | None => (word, None),
             };
             let definition = OPTIONS
                 .iter()
                 .find(|(long, short, _)| *long == name || (!short.is_empty() && *short == name));
             let &(long, _, value) = definition.ok_or_else(|| format!("unknown option `{word}`"))?;
             let value = match (value, inline_value) {
-                (OptionValue::None, None) => String::new(),
+                (OptionValue::None, None) => "",
                 (OptionValue::None, Some(_)) => return Err(format!("{long} takes no value")),
                 (OptionValue::Required | OptionValue::OptionalNumber, Some(value)) => value,
                 (OptionValue::Required, None) => {
@@ -201,7 +181,7 @@ impl Options {
             if options.get(long).is_some() {
                 return Err(format!("{long} is given twice"));
             }
-            options.0.push((long, value));
+            options.0.push((long, value.to_owned()));
         }
         Ok(options)
     }
