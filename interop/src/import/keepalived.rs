@@ -126,13 +126,7 @@ fn import_trees(
     let mut report = Report::default();
     let mut directors = Vec::new();
     for (source, nodes) in sources.iter().zip(trees) {
-        let label: Arc<str> = source.text.name.as_str().into();
-        directors.push(interpret::parse_director_config(
-            source.name.clone(),
-            &label,
-            nodes,
-            &mut outcomes,
-        ));
+        directors.push(interpret::parse_director_config(source.name.clone(), nodes, &mut outcomes));
     }
     agent_configs::track_local_real_servers(&mut directors, trees, &mut outcomes);
     check_sources::assign_source_networks(&mut directors, &settings.addresses, &mut outcomes);

@@ -25,7 +25,6 @@ mod vrrp;
 mod weight_rule;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 pub(super) use check::Check;
 pub(super) use inherited_flags::InheritedFlag;
@@ -47,7 +46,6 @@ use crate::import::statement_results::Outcomes;
 pub(super) struct DirectorConfig {
     /// The node name, given by the operator or derived from `router_id`.
     pub name: Option<String>,
-    pub main_file_name: String,
     pub is_name_guessed: bool,
     /// The `track` section of the director's `agent.toml`. Empty until the failover sets are known.
     pub tracked_items: Section,
@@ -91,13 +89,11 @@ pub(super) struct SyncDaemon {
 
 pub(super) fn parse_director_config(
     name: Option<String>,
-    label: &Arc<str>,
     nodes: &[Node],
     outcomes: &mut Outcomes,
 ) -> DirectorConfig {
     let nodes = &*virtual_mac_devices::replace_names(nodes, outcomes);
-    let mut director =
-        DirectorConfig { name, main_file_name: label.to_string(), ..DirectorConfig::default() };
+    let mut director = DirectorConfig { name, ..DirectorConfig::default() };
     let mut defaults = vrrp::InstanceDefaults::default();
     for node in nodes.iter().filter(|node| node.keyword() == "global_defs") {
         parse_global_defs(node, &mut director, &mut defaults, outcomes);

@@ -86,12 +86,6 @@ struct CurrentFile<'a> {
     include_chain: Vec<PathBuf>,
 }
 
-impl std::fmt::Debug for Reader<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Reader").field("opened", &self.opened_file_names).finish_non_exhaustive()
-    }
-}
-
 impl<'a> Reader<'a> {
     pub(super) fn new(
         files: &'a dyn Files,

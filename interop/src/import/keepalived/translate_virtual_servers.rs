@@ -36,16 +36,13 @@ pub(super) fn build_entries(server: &VirtualServerConfig, outcomes: &mut Outcome
 /// Returns the settings that all services of a virtual server share.
 fn service_template(server: &VirtualServerConfig, outcomes: &mut Outcomes) -> Service {
     let scheduler = server.scheduler.unwrap_or(Scheduler::Wlc);
-    let forwarding = match server.forwarding {
-        Some((forwarding, _)) => forwarding,
-        None => {
-            outcomes.mark_changed(
-                server.statement_id,
-                "no forwarding method: using NAT, as keepalived does",
-            );
-            Forwarding::Nat
-        }
-    };
+    let forwarding = server.forwarding.unwrap_or_else(|| {
+        outcomes.mark_changed(
+            server.statement_id,
+            "no forwarding method: using NAT, as keepalived does",
+        );
+        Forwarding::Nat
+    });
     let mut flags = BTreeSet::new();
     for (name, origin) in &server.scheduler_flags {
         match find_scheduler_flag(name, scheduler) {
@@ -242,8 +239,7 @@ fn translate_quorum(
 }
 
 fn sorry_forwarding_name(server: &VirtualServerConfig, sorry: &RealServer) -> &'static str {
-    let configured = sorry.forwarding.or(server.forwarding.map(|(forwarding, _)| forwarding));
-    configured.unwrap_or(Forwarding::Nat).name()
+    sorry.forwarding.or(server.forwarding).unwrap_or(Forwarding::Nat).name()
 }
 
 fn translate_persistence(
@@ -296,8 +292,7 @@ fn translate_real_server(
     service: &Service,
     outcomes: &mut Outcomes,
 ) -> RealServer {
-    let configured = config.forwarding.map(|(forwarding, _)| forwarding);
-    let forwarding = configured.unwrap_or(service.forwarding);
+    let forwarding = config.forwarding.unwrap_or(service.forwarding);
     let mut effective_port = config.port.or(port).unwrap_or_default();
     if let Some(port) = port.filter(|port| forwarding.keeps_ports() && *port != effective_port) {
         outcomes.mark_changed(
@@ -312,7 +307,7 @@ fn translate_real_server(
         weight: config.weight,
         upper_threshold: config.upper_threshold.unwrap_or_default(),
         lower_threshold: config.lower_threshold.unwrap_or_default(),
-        forwarding: configured.filter(|configured| *configured != service.forwarding),
+        forwarding: config.forwarding.filter(|configured| *configured != service.forwarding),
     }
 }
 

@@ -89,8 +89,7 @@ pub(super) fn parse_server_scripts(
     };
     let real_servers = server.real_servers.iter().filter_map(|config| {
         let forwarding = config.forwarding.or(server.forwarding);
-        let keeps_port =
-            port != 0 && forwarding.is_some_and(|(forwarding, _)| forwarding.keeps_ports());
+        let keeps_port = port != 0 && forwarding.is_some_and(|it| it.keeps_ports());
         let port = config.port.filter(|_| !keeps_port).unwrap_or(port);
         let node = block.children.iter().find(|node| node.id == config.statement_id)?;
         Some((node, "notify_", Some(format!("[{}]:{protocol}:{port}", config.address))))

@@ -19,7 +19,7 @@ pub(crate) struct RealServerConfig {
     /// The real server's port, or `None` to use the virtual server's.
     pub port: Option<u16>,
     pub weight: u32,
-    pub forwarding: Option<(Forwarding, usize)>,
+    pub forwarding: Option<Forwarding>,
     pub upper_threshold: Option<u32>,
     pub lower_threshold: Option<u32>,
     /// Health checks, all of which must pass.
@@ -60,10 +60,7 @@ pub(super) fn parse_real_server(
         };
         match node.keyword() {
             "weight" => config.weight = parse_weight(outcomes).unwrap_or(weight),
-            "lvs_method" | "lb_kind" => {
-                config.forwarding =
-                    parse_forwarding(node, outcomes).map(|method| (method, node.id));
-            }
+            "lvs_method" | "lb_kind" => config.forwarding = parse_forwarding(node, outcomes),
             "uthreshold" => {
                 config.upper_threshold = value::parse_number(node, 0, u32::MAX, outcomes);
             }

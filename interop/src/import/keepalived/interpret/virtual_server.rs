@@ -20,14 +20,12 @@ const FULL_NAT_NOTE: &str = "imported as `source_nat`: real servers see the hold
 /// A parsed `virtual_server`. A `usize` paired with a value is the ID of the statement that sets it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VirtualServerConfig {
-    /// The block's header, such as `virtual_server 10.0.0.1 80`.
-    pub header: String,
     /// The addresses and firewall marks to listen on.
     pub listen_targets: Vec<(Listen, usize)>,
     /// `None` if unspecified, in which case keepalived 2.2.7 uses UDP.
     pub protocol: Option<Protocol>,
     pub scheduler: Option<Scheduler>,
-    pub forwarding: Option<(Forwarding, usize)>,
+    pub forwarding: Option<Forwarding>,
     /// Whether the forwarding method is `FNAT`, the full NAT of keepalived's forks.
     pub source_nat: bool,
     pub persistence_timeout: Option<Duration>,
@@ -68,7 +66,6 @@ pub(super) fn parse_virtual_server(
 ) -> Option<VirtualServerConfig> {
     let listen_targets = parse_listen_targets(block, groups, outcomes)?;
     let mut config = VirtualServerConfig {
-        header: block.text(),
         listen_targets,
         protocol: None,
         scheduler: None,
@@ -137,13 +134,12 @@ fn apply_setting(node: &Node, config: &mut VirtualServerConfig, outcomes: &mut O
         "lb_algo" | "lvs_sched" => config.scheduler = parse_scheduler(node, outcomes),
         "lb_kind" | "lvs_method" => {
             config.source_nat = node.value(1) == Some("FNAT");
-            let method = if config.source_nat {
+            config.forwarding = if config.source_nat {
                 outcomes.mark_changed(node.id, FULL_NAT_NOTE);
                 Some(Forwarding::Nat)
             } else {
                 parse_forwarding(node, outcomes)
             };
-            config.forwarding = method.map(|method| (method, node.id));
         }
         "protocol" => {
             let protocol_name = node.value(1).unwrap_or_default().to_lowercase();
@@ -188,9 +184,7 @@ fn apply_setting(node: &Node, config: &mut VirtualServerConfig, outcomes: &mut O
             config.sorry_server = parse_real_server(node, 1, Timing::default(), None, outcomes);
         }
         "sorry_server_lvs_method" => match &mut config.sorry_server {
-            Some(sorry) => {
-                sorry.forwarding = parse_forwarding(node, outcomes).map(|method| (method, node.id));
-            }
+            Some(sorry) => sorry.forwarding = parse_forwarding(node, outcomes),
             None => outcomes.mark_invalid(node.id, "no sorry_server precedes it"),
         },
         "quorum" => {
