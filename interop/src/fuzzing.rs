@@ -84,7 +84,6 @@ fn fuzz_settings(interface: Option<&str>) -> ImportSettings {
     ImportSettings {
         fleet: "fuzz".to_owned(),
         interface: interface.map(str::to_owned),
-        vrid: None,
         ..Default::default()
     }
 }

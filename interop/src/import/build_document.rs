@@ -8,7 +8,6 @@ mod split_vip_groups;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use lvsmesh_core::model::Routed;
 use lvsmesh_core::model::{Attach, Document, Vip, VrrpVersion};
 
 use super::behaviour_differences;
@@ -226,30 +225,24 @@ fn build_vips_and_services(
                     group.name
                 ));
             }
+            let name = object_names::unique_name(&group.name, "vip", &mut vip_names);
+            let bare_addresses = addresses.iter().map(|&(address, _)| address).collect();
+            let defaults = Vip::new(&name, &group.interface, vrrp.vrid, bare_addresses);
             let vip = Vip {
-                name: object_names::unique_name(&group.name, "vip", &mut vip_names),
-                addresses: addresses.iter().map(|&(address, _)| address).collect(),
                 excluded: excluded_count,
-                interface: group.interface.clone(),
-                attach: Attach::default(),
                 preference: group.preference.clone(),
                 failover_set: group.failover_set.clone(),
-                trial: false,
-                keep_prefix: false,
                 directors: group.directors.clone(),
                 garp: group.garp,
-                arbiters: Vec::new(),
                 prefixes: addresses
                     .iter()
                     .filter_map(|(it, _)| Some((*it, *group.prefixes.get(it)?)))
                     .collect(),
                 unnumbered: group.unnumbered,
-                probe: true,
-                labels: Vec::new(),
-                routed: Routed::default(),
                 routes: if index == 0 { group.routes.clone() } else { Vec::new() },
                 rules: if index == 0 { group.rules.clone() } else { Vec::new() },
                 vrrp,
+                ..defaults
             };
             built.vip_statement_ids.push(VipStatementIds {
                 group_statement_id: group.origin,

@@ -74,7 +74,7 @@ pub(super) struct Timeouts {
     pub statement_id: usize,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SyncDaemon {
     pub interface: String,
     /// The VRRP instance whose state the daemon follows.
@@ -269,13 +269,8 @@ fn parse_sync_daemon(node: &Node, outcomes: &mut Outcomes) -> Option<SyncDaemon>
     };
     let mut daemon = SyncDaemon {
         interface: interface.to_owned(),
-        instance_name: None,
-        sync_id: None,
-        max_packet_len: None,
-        port: None,
-        ttl: None,
-        multicast_group: None,
         statement_id: node.id,
+        ..SyncDaemon::default()
     };
     let mut words = node.words.iter().skip(2).peekable();
     while let Some(word) = words.next() {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use lvsmesh_core::document::changes;
 use lvsmesh_core::document::limits;
 use lvsmesh_core::model::{
-    Document, Failback, Fleet, Garp, Listen, NoQuorum, Peers, Pool, PoolSource, RealServer,
-    Scheduler, VipRoute, VipRule, Vrrp, VrrpVersion, text,
+    Document, Failback, Garp, Listen, NoQuorum, Peers, Pool, PoolSource, RealServer, Scheduler,
+    VipRoute, VipRule, VrrpVersion, text,
 };
 
 use super::failover_sets::{self, Instances, Placement};
@@ -394,49 +394,29 @@ impl MergedGroup {
             // Keep the directors' own addresses as peers, because they may join the fleet with other addresses.
             peers.truncate(*limits::UNICAST_PEERS.end());
         }
+        let defaults = Group::with_defaults(&name, &interface, vrrp.vrid, statement_id);
+        let base = Group { vrrp, preference, failover_set, directors, ..defaults };
         let mut groups: Vec<Group> = Vec::new();
         if addresses.is_empty() {
-            let base = Group::with_defaults(&name, &interface, vrrp.vrid, statement_id);
-            groups.push(Group {
-                vrrp: vrrp.clone(),
-                preference: preference.clone(),
-                failover_set: failover_set.clone(),
-                directors: directors.clone(),
-                ..base
-            });
+            groups.push(base.clone());
         }
         for address in addresses {
             let address_interface = address.interface.unwrap_or_else(|| interface.clone());
-            let address_with_origin = (address.address, address.statement_id);
-            match groups.iter_mut().find(|group| group.interface == address_interface) {
-                Some(group) => {
-                    group.addresses.push(address_with_origin);
-                    group.excluded.extend(address.is_excluded.then_some(address.address));
+            let existing = groups.iter().position(|group| group.interface == address_interface);
+            let index = existing.unwrap_or_else(|| {
+                let mut group =
+                    Group { prefixes: BTreeMap::clone(&prefixes), garp, ..base.clone() };
+                if address_interface != interface {
+                    group.name = format!("{name}-{address_interface}");
+                    group.interface = address_interface;
+                    group.unnumbered = true;
+                    group.vrrp.virtual_mac = false;
                 }
-                None => groups.push(Group {
-                    name: if address_interface == interface {
-                        name.clone()
-                    } else {
-                        format!("{name}-{address_interface}")
-                    },
-                    unnumbered: address_interface != interface,
-                    vrrp: Vrrp {
-                        virtual_mac: vrrp.virtual_mac && address_interface == interface,
-                        ..vrrp.clone()
-                    },
-                    interface: address_interface,
-                    prefixes: BTreeMap::clone(&prefixes),
-                    routes: Vec::new(),
-                    rules: Vec::new(),
-                    addresses: vec![address_with_origin],
-                    excluded: address.is_excluded.then_some(address.address).into_iter().collect(),
-                    garp,
-                    preference: preference.clone(),
-                    failover_set: failover_set.clone(),
-                    directors: directors.clone(),
-                    origin: statement_id,
-                }),
-            }
+                groups.push(group);
+                groups.len() - 1
+            });
+            groups[index].addresses.push((address.address, address.statement_id));
+            groups[index].excluded.extend(address.is_excluded.then_some(address.address));
         }
         if let Some(main) = groups.iter_mut().min_by_key(|group| group.unnumbered) {
             main.routes = routes.into_iter().map(|line| line.item).collect();
@@ -589,10 +569,9 @@ fn with_statement_ids_of(first: &Entry, second: &Entry) -> Option<Entry> {
 
 fn describe_differences(first: &Entry, second: &Entry) -> Vec<String> {
     let to_document = |entry: &Entry| Document {
-        fleet: Fleet::default(),
-        vips: Vec::new(),
         pools: vec![comparable_pool(entry)],
         services: vec![entry.service.clone()],
+        ..Document::default()
     };
     changes(&to_document(first), &to_document(second))
         .into_iter()

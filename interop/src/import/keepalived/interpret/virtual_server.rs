@@ -18,7 +18,7 @@ const FULL_NAT_NOTE: &str = "imported as `source_nat`: real servers see the hold
                              UOA option with the client's; a failover ends open connections";
 
 /// A parsed `virtual_server`. A `usize` paired with a value is the ID of the statement that sets it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VirtualServerConfig {
     /// The addresses and firewall marks to listen on.
     pub listen_targets: Vec<(Listen, usize)>,
@@ -67,24 +67,10 @@ pub(super) fn parse_virtual_server(
     let listen_targets = parse_listen_targets(block, groups, outcomes)?;
     let mut config = VirtualServerConfig {
         listen_targets,
-        protocol: None,
-        scheduler: None,
-        forwarding: None,
-        source_nat: false,
-        persistence_timeout: None,
-        persistence_netmask: None,
-        persistence_engine: None,
-        scheduler_flags: Vec::new(),
-        one_packet_statement_id: None,
-        ipv6: None,
-        real_servers: Vec::new(),
-        sorry_server: None,
-        quorum: None,
-        hysteresis: None,
         inhibit_on_failure: parse_inherited_flag(block, "inhibit_on_failure"),
         alpha: parse_inherited_flag(block, "alpha"),
-        down_at_stop: Vec::new(),
         statement_id: block.id,
+        ..VirtualServerConfig::default()
     };
     let mut timing = Timing::default();
     let mut weight = 1;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_core::document::limits;
 use lvsmesh_core::model::{
-    Checksum, Coexist, Garp, Peers, SetName, Vip, VipRoute, VipRule, Vrrp, VrrpVersion,
+    Checksum, Garp, Peers, SetName, Vip, VipRoute, VipRule, Vrrp, VrrpVersion,
 };
 
 use super::routing::{RoutingLine, RuleCounter};
@@ -226,17 +226,14 @@ pub(super) fn parse_instance(
     let routes = routing::parse_routes(block, outcomes);
     let rules = routing::parse_rules(block, rule_counter, outcomes);
     let vrrp = Vrrp {
-        vrid,
         version,
         advert_interval,
         priority,
         auth,
         checksum,
-        coexist: Coexist::default(),
         peers,
         virtual_mac,
-        sources: Vec::new(),
-        interface: None,
+        ..Vrrp::new(vrid)
     };
     if let Some(node) = block
         .child("use_vmac")
