@@ -92,11 +92,7 @@ fn parse_rows(text: &str, timeouts: &mut Timeouts, outcomes: &mut Outcomes) -> V
                 None => rules.add(&line),
             },
             Rule::Clear => {
-                outcomes.set(
-                    number,
-                    Outcome::Idle,
-                    "the document always describes the whole table",
-                );
+                outcomes.mark_not_needed(number, "the document always describes the whole table");
                 continue;
             }
             Rule::Named(fault) => Err(fault),

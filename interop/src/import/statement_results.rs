@@ -26,16 +26,17 @@ pub(crate) struct Outcomes {
 impl Outcomes {
     /// Records the outcome of statement `id`. The most severe outcome wins, and the first one on a tie.
     pub(crate) fn set(&mut self, id: usize, outcome: Outcome, note: impl Into<String>) {
-        match self.recorded.get(&id) {
-            Some((existing, _)) if *existing >= outcome => {}
-            Some(_) | None => {
-                self.recorded.insert(id, (outcome, note.into()));
-            }
+        if self.recorded.get(&id).is_none_or(|(existing, _)| *existing < outcome) {
+            self.recorded.insert(id, (outcome, note.into()));
         }
     }
 
     pub(crate) fn mark_invalid(&mut self, id: usize, note: impl Into<String>) {
         self.set(id, Outcome::Wrong, note);
+    }
+
+    pub(crate) fn mark_not_needed(&mut self, id: usize, note: impl Into<String>) {
+        self.set(id, Outcome::Idle, note);
     }
 
     pub(crate) fn mark_changed(&mut self, id: usize, note: impl Into<String>) {

@@ -7,7 +7,7 @@ use lvsmesh_core::document::{Fault, faults};
 use lvsmesh_core::model::{Document, Pool, PoolSource, Service};
 
 use super::document_builder::BuiltDocument;
-use crate::import::report::{Outcome, Report};
+use crate::import::report::Report;
 use crate::import::statement_results::Outcomes;
 
 /// Drops invalid objects until the document is valid. Validation faults that this cannot fix are added to the report.
@@ -123,7 +123,7 @@ impl BuiltDocument {
         let reason = hint.as_ref().map_or(message.clone(), |hint| format!("{message}; {hint}"));
         let mut report_skipped = |origins: &[usize], kind: &str| {
             for &origin in origins {
-                outcomes.set(origin, Outcome::Unsupported, format!("{kind} skipped: {reason}"));
+                outcomes.mark_unsupported(origin, format!("{kind} skipped: {reason}"));
             }
         };
         match *target {
@@ -215,11 +215,7 @@ impl BuiltDocument {
         for (service, origins) in services.into_iter().zip(origins) {
             if should_drop(&service) {
                 for origin in origins {
-                    outcomes.set(
-                        origin,
-                        Outcome::Unsupported,
-                        format!("service skipped: {reason}"),
-                    );
+                    outcomes.mark_unsupported(origin, format!("service skipped: {reason}"));
                 }
             } else {
                 self.document.services.push(service);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
 const RUN_SCRIPT_HINT: &str = "run the script, and import the output of `ipvsadm -Sn`";
@@ -125,13 +124,13 @@ impl ScriptExpander<'_> {
         if let Some((name, value)) = assignment.filter(|(name, _)| is_variable_name(name)) {
             let value = self.expand_variables(value);
             self.variables.insert(name.to_owned(), value);
-            return self.outcomes.set(number, Outcome::Idle, "a variable");
+            return self.outcomes.mark_not_needed(number, "a variable");
         }
         let line = without_sudo(line);
         let first_word = line.split_whitespace().next().unwrap_or_default();
         let is_case_label = line.ends_with(')') && !line.contains(' ');
         if IGNORED_COMMANDS.contains(&first_word) || is_case_label || self.only_reads_table(line) {
-            return self.outcomes.set(number, Outcome::Idle, "it does not change the table");
+            return self.outcomes.mark_not_needed(number, "it does not change the table");
         }
         match self.expand_variables(line).as_deref().map(without_sudo) {
             Some(line)

@@ -215,7 +215,7 @@ fn parse_legacy_sync_daemon(block: &Node, director: &mut DirectorConfig, outcome
         }
         if director.sync_daemon.is_some() {
             let reason = "the sync daemon already has an interface";
-            outcomes.set(node.id, crate::import::report::Outcome::Idle, reason);
+            outcomes.mark_not_needed(node.id, reason);
             continue;
         }
         director.sync_daemon = parse_sync_daemon(node, outcomes);
@@ -312,11 +312,7 @@ fn report_unused_groups(nodes: &[Node], outcomes: &mut Outcomes) {
         .collect();
     for group in nodes.iter().filter(|node| node.keyword() == "virtual_server_group") {
         if !referenced.contains(&group.value(1)) {
-            outcomes.set(
-                group.id,
-                crate::import::report::Outcome::Idle,
-                "no imported virtual_server uses this group",
-            );
+            outcomes.mark_not_needed(group.id, "no imported virtual_server uses this group");
         }
     }
 }

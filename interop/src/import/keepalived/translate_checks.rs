@@ -8,7 +8,6 @@ use lvsmesh_core::model::{
 };
 
 use super::interpret::{Check, RealServerConfig, VirtualServerConfig};
-use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
 const MAX_CHECKS_PER_REAL_SERVER: usize = *limits::CHECKS.end();
@@ -34,11 +33,7 @@ pub(super) fn translate_checks(
                     "a health check needs a port (connect_port): skipped",
                 );
             } else if server_checks.contains(&translated) {
-                outcomes.set(
-                    check.statement_id,
-                    Outcome::Idle,
-                    "duplicate of another health check",
-                );
+                outcomes.mark_not_needed(check.statement_id, "duplicate of another health check");
             } else if server_checks.len() == MAX_CHECKS_PER_REAL_SERVER {
                 let reason = format!(
                     "a real server has at most {MAX_CHECKS_PER_REAL_SERVER} health checks: skipped"

@@ -16,7 +16,6 @@ use super::interpret::{
 use super::source_positions::SourcePositions;
 use super::translate_checks::translate_checks;
 use crate::import::intermediate_model::Entry;
-use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
 /// keepalived's default persistence timeout (keepalived.conf(5)).
@@ -316,11 +315,8 @@ fn translate_real_server(
 fn resolve_pool_flag(flag: &InheritedFlag, pool: &Pool, outcomes: &mut Outcomes) -> bool {
     for origin in &flag.enabling_statement_ids {
         if pool.checks.is_empty() {
-            outcomes.set(
-                *origin,
-                Outcome::Idle,
-                "no real server has a health check that this applies to",
-            );
+            outcomes
+                .mark_not_needed(*origin, "no real server has a health check that this applies to");
         } else if !flag.is_on_for_all_real_servers {
             outcomes.mark_behaviour_change(
                 *origin,

@@ -8,7 +8,6 @@ use lvsmesh_core::model::Peers;
 use super::takeover::report_obstacle;
 use super::vrrp::VrrpInstance;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
 /// The global keyword and the standard multicast group of IPv4 and of IPv6.
@@ -35,7 +34,7 @@ pub(super) fn report_differences(
         };
         match node.value(1).and_then(|text| text.parse::<IpAddr>().ok()) {
             Some(group) if Ok(group) == standard.parse() => {
-                outcomes.set(node.id, Outcome::Idle, "it is the standard group");
+                outcomes.mark_not_needed(node.id, "it is the standard group");
             }
             Some(group) if group.is_multicast() => {
                 let cause = format!(
@@ -49,7 +48,7 @@ pub(super) fn report_differences(
     // This does not replace the outcomes that were set above.
     for node in nodes.iter().flat_map(|block| &block.children) {
         if matches!(node.keyword(), "mcast_dst_ip" | "vrrp_mcast_group4" | "vrrp_mcast_group6") {
-            outcomes.set(node.id, Outcome::Idle, "no instance sends to this group");
+            outcomes.mark_not_needed(node.id, "no instance sends to this group");
         }
     }
 }

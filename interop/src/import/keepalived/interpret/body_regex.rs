@@ -6,7 +6,6 @@ use lvsmesh_core::body_pattern::validate;
 use regex::{Captures, Regex};
 
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
 const INLINE_FLAGS: [(&str, char); 4] =
@@ -30,7 +29,7 @@ const MODIFIERS: [&str; 4] =
 pub(super) fn parse_regex(url: &Node, outcomes: &mut Outcomes) -> Option<String> {
     let Some(node) = url.child("regex") else {
         for modifier in url.children.iter().filter(|it| MODIFIERS.contains(&it.keyword())) {
-            outcomes.set(modifier.id, Outcome::Idle, "no `regex` is imported");
+            outcomes.mark_not_needed(modifier.id, "no `regex` is imported");
         }
         return None;
     };

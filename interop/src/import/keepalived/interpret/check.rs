@@ -12,7 +12,6 @@ use super::track::{self, TopLevelBlocks};
 use super::{script, value};
 use crate::agent_config::Entry;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
 const SUPPORTED_CHECKERS: [&str; 9] = [
@@ -137,14 +136,10 @@ pub(super) fn parse_checks(
         for node in &block.children {
             match node.keyword() {
                 "connect_port" if block.keyword() == "PING_CHECK" => {
-                    outcomes.set(node.id, Outcome::Idle, "a ping has no source port");
+                    outcomes.mark_not_needed(node.id, "a ping has no source port");
                 }
                 "fwmark" if block.keyword() == "PING_CHECK" => {
-                    outcomes.set(
-                        node.id,
-                        Outcome::Unsupported,
-                        "pings are sent without a firewall mark",
-                    );
+                    outcomes.mark_unsupported(node.id, "pings are sent without a firewall mark");
                 }
                 "fwmark" => fwmark = value::parse_number(node, 1, u32::MAX, outcomes),
                 "connect_port" => port = value::parse_number(node, 1, u16::MAX, outcomes),
@@ -187,7 +182,7 @@ fn parse_source_address(block: &Node, outcomes: &mut Outcomes) -> Option<(IpAddr
                     .mark_unsupported(node.id, "pings come from the address that routing selects");
             }
             Ok(address) if address.is_unspecified() => {
-                outcomes.set(node.id, Outcome::Idle, "routing selects the address by default");
+                outcomes.mark_not_needed(node.id, "routing selects the address by default");
             }
             Ok(IpAddr::V6(address)) if address.is_unicast_link_local() => {
                 outcomes.mark_unsupported(node.id, "a link-local address needs `bind_if`");

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::{takeover, value};
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
 /// The priority of the router that owns the addresses (RFC 9568 §5.2.4).
@@ -78,7 +77,7 @@ fn report_ignored_preemption(block: &Node, master: Option<&Node>, outcomes: &mut
             continue;
         }
         let reason = "keepalived ignores it in an instance that starts as master";
-        outcomes.set(node.id, Outcome::Idle, reason);
+        outcomes.mark_not_needed(node.id, reason);
         if let Some(state) = master {
             outcomes.mark_changed(state.id, "the instance preempts at once, as in keepalived");
         }

@@ -8,7 +8,6 @@ use lvsmesh_core::model::{Document, Mail, MailTls};
 
 use super::value;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +92,7 @@ impl MailSettings {
             for node in statements().filter(|it| {
                 ["notification_email", "smtp_"].iter().any(|start| it.keyword().starts_with(start))
             }) {
-                outcomes.set(node.id, Outcome::Idle, "no mail is sent without smtp_alert");
+                outcomes.mark_not_needed(node.id, "no mail is sent without smtp_alert");
             }
         }
     }
@@ -114,7 +113,7 @@ impl MailSettings {
         else {
             let server = self.server.as_ref().map(|server| server.statement_id);
             for id in other_origins.chain(server).chain(self.block_statement_id) {
-                outcomes.set(id, Outcome::Idle, unused_note);
+                outcomes.mark_not_needed(id, unused_note);
             }
             return None;
         };
@@ -142,13 +141,13 @@ impl MailSettings {
         }
         let Some(first) = mail.to.first().cloned() else {
             if self.recipients.is_empty() {
-                outcomes.set(block, Outcome::Idle, unused_note);
+                outcomes.mark_not_needed(block, unused_note);
             } else {
                 outcomes.mark_unsupported(block, "no valid recipient remains");
             }
             other_origins
                 .chain([*server_origin])
-                .for_each(|id| outcomes.set(id, Outcome::Idle, unused_note));
+                .for_each(|id| outcomes.mark_not_needed(id, unused_note));
             return None;
         };
         mail.from = self.sender.as_ref().map_or_else(|| first.clone(), |(from, _)| from.clone());

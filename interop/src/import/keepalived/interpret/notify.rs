@@ -9,7 +9,6 @@ use super::virtual_server::VirtualServerConfig;
 use super::vrrp::VrrpInstance;
 use crate::agent_config::Entry;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +41,7 @@ pub(super) fn parse_instance_scripts(
                 let entry = match node.keyword().strip_prefix("notify") {
                     Some("") => script::parse_notify_script(node, &appended_args, outcomes),
                     Some("_deleted") if node.value(1).is_none() => {
-                        outcomes.set(node.id, Outcome::Idle, "it names no script");
+                        outcomes.mark_not_needed(node.id, "it names no script");
                         None
                     }
                     Some(state @ ("_master" | "_backup" | "_fault" | "_stop" | "_deleted")) => {
@@ -131,7 +130,7 @@ pub(super) fn parse_omega(
     let Some(omega) = block.child("omega") else { return Vec::new() };
     let mut states = scripts.iter().flat_map(|it| it.agent_config_entry.on.iter().flatten());
     if !has_fifo && !states.any(|state| state == "down") {
-        outcomes.set(omega.id, Outcome::Idle, "there is no down script or FIFO to notify");
+        outcomes.mark_not_needed(omega.id, "there is no down script or FIFO to notify");
         return Vec::new();
     }
     server.listen_targets.iter().map(|&(listen, _)| service_name(server, listen)).collect()

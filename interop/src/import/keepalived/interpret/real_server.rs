@@ -9,7 +9,6 @@ use super::forwarding::parse_forwarding;
 use super::http_check::InheritedHosts;
 use super::value::{self, parse_port};
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
 /// A parsed `real_server` or `sorry_server`.
@@ -76,7 +75,7 @@ pub(super) fn parse_real_server(
     let hosts = InheritedHosts { virtual_server: host, real_server };
     config.checks = parse_checks(block, timing, hosts, outcomes);
     if let Some(virtualhost) = virtualhost.filter(|_| config.has_no_http_check()) {
-        outcomes.set(virtualhost.id, Outcome::Idle, UNUSED_VIRTUALHOST_NOTE);
+        outcomes.mark_not_needed(virtualhost.id, UNUSED_VIRTUALHOST_NOTE);
     }
     Some(config)
 }

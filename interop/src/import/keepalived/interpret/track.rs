@@ -10,7 +10,6 @@ use super::weight_rule::WeightRule;
 use super::{script, value};
 use crate::agent_config::Entry;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
 /// Interval at which lvsmesh polls tracked processes, files and interfaces, which keepalived watches through events.
@@ -126,11 +125,8 @@ pub(super) fn parse_tracking(
             };
             for line in &list.children {
                 if kind == "track_interface" && line.keyword() == instance.interface {
-                    outcomes.set(
-                        line.id,
-                        Outcome::Idle,
-                        "a VIP group's own interface is always tracked",
-                    );
+                    outcomes
+                        .mark_not_needed(line.id, "a VIP group's own interface is always tracked");
                     continue;
                 }
                 let Some(entry) = parse_tracked_item(blocks, (kind, definitions), line, outcomes)
@@ -181,7 +177,7 @@ pub(super) fn parse_tracking(
         if kind
             .is_some_and(|(kind, _)| !tracked.contains(&(*kind, node.value(1).unwrap_or_default())))
         {
-            outcomes.set(node.id, Outcome::Idle, "no vrrp_instance tracks it");
+            outcomes.mark_not_needed(node.id, "no vrrp_instance tracks it");
         }
     }
     by_instance
@@ -197,11 +193,8 @@ fn parse_tracked_item(
     let (name, item_weight) = (line.keyword(), parse_weight(line, outcomes));
     let block = blocks.find_definition(definitions, name);
     if block.is_some_and(|block| block.id > line.id) {
-        outcomes.set(
-            line.id,
-            Outcome::Idle,
-            "keepalived ignores it, because it is defined further down",
-        );
+        outcomes
+            .mark_not_needed(line.id, "keepalived ignores it, because it is defined further down");
         return None;
     }
     let default_weight_node = block.and_then(|block| block.child("weight"));

@@ -11,7 +11,6 @@ use super::listen::{Listen, VirtualServerGroups, parse_listen_targets};
 use super::real_server::{RealServerConfig, UNUSED_VIRTUALHOST_NOTE, parse_real_server};
 use super::value;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
 const FULL_NAT_NOTE: &str = "imported as `source_nat`: real servers see the holder's own address, and get no TOA or \
@@ -96,16 +95,13 @@ pub(super) fn parse_virtual_server(
     if let Some(virtualhost) =
         virtualhost.filter(|_| config.real_servers.iter().all(RealServerConfig::has_no_http_check))
     {
-        outcomes.set(virtualhost.id, Outcome::Idle, UNUSED_VIRTUALHOST_NOTE);
+        outcomes.mark_not_needed(virtualhost.id, UNUSED_VIRTUALHOST_NOTE);
     }
     if config.real_servers.iter().all(|real_server| real_server.checks.is_empty()) {
         for node in block.children.iter().filter(|node| Timing::KEYWORDS.contains(&node.keyword()))
         {
-            outcomes.set(
-                node.id,
-                Outcome::Idle,
-                "no real server has a health check that this applies to",
-            );
+            outcomes
+                .mark_not_needed(node.id, "no real server has a health check that this applies to");
         }
     }
     if config.real_servers.is_empty() {
