@@ -42,10 +42,7 @@ pub(super) fn parse(
 
 /// Returns the first eight bytes, which are all that keepalived sends.
 fn truncate_password(id: usize, text: &str, outcomes: &mut Outcomes) -> Auth {
-    let mut end = text.len().min(*limits::PASS.end());
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
+    let end = text.floor_char_boundary(*limits::PASS.end());
     if end < text.len() {
         outcomes.mark_changed(id, "truncated to 8 bytes, as in keepalived");
     }

@@ -73,11 +73,8 @@ pub(super) fn parse_listen_targets(
                 None
             }
         },
-        Some(text) => {
-            let Ok(address) = text.parse() else {
-                outcomes.mark_invalid(block.id, format!("invalid address `{text}`"));
-                return None;
-            };
+        Some(_) => {
+            let address = value::parse_address(block, outcomes)?;
             let port = parse_port(block.value(2), block.id, outcomes)?;
             Some(vec![(Listen::Address(address, port), block.id)])
         }

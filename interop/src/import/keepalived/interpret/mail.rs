@@ -6,6 +6,7 @@ use lvsmesh_core::document::faults;
 use lvsmesh_core::document::reading::mail_server;
 use lvsmesh_core::model::{Document, Mail, MailTls};
 
+use super::inherited_flags::is_on;
 use super::value;
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::statement_results::Outcomes;
@@ -31,13 +32,7 @@ pub(crate) struct MailSettings {
 
 impl MailSettings {
     pub(super) fn apply_statement(&mut self, node: &Node, outcomes: &mut Outcomes) {
-        let mut text = || {
-            let text = node.value(1).map(|text| (text.to_owned(), node.id));
-            if text.is_none() {
-                outcomes.mark_invalid(node.id, "missing value");
-            }
-            text
-        };
+        let mut text = || value::required(node, outcomes).map(|text| (text.to_owned(), node.id));
         match node.keyword() {
             "notification_email" => {
                 self.block_statement_id = Some(node.id);
@@ -81,8 +76,7 @@ impl MailSettings {
         // Real servers have `smtp_alert` by default.
         let enables_alerts = |node: &Node| {
             node.keyword() == "real_server"
-                || (node.keyword().starts_with("smtp_alert")
-                    && !matches!(node.value(1), Some("false" | "off" | "no")))
+                || (node.keyword().starts_with("smtp_alert") && is_on(node))
         };
         let statements = || nodes.iter().flat_map(|block| &block.children);
         if nodes.iter().any(|node| node.keyword() == "vrrp_instance")

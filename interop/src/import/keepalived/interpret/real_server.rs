@@ -33,11 +33,7 @@ pub(super) fn parse_real_server(
     host: Option<&str>,
     outcomes: &mut Outcomes,
 ) -> Option<RealServerConfig> {
-    let text = block.value(1).unwrap_or_default();
-    let Ok(address) = text.parse() else {
-        outcomes.mark_invalid(block.id, format!("invalid address `{text}`"));
-        return None;
-    };
+    let address = value::parse_address(block, outcomes)?;
     let port = match block.value(2) {
         None | Some("0") => None,
         Some(_) => Some(parse_port(block.value(2), block.id, outcomes)?),

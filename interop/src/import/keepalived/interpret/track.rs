@@ -269,13 +269,9 @@ fn parse_vrrp_script(block: &Node, outcomes: &mut Outcomes) -> Option<Entry> {
     let interval = read_timer("interval").unwrap_or(Duration::from_secs(1));
     let timeout = read_timer("timeout").unwrap_or(interval);
     let mut read_count = |keyword| {
-        Some(
-            block
-                .child(keyword)
-                .and_then(|node| value::parse_number(node, 1, u32::MAX, outcomes))
-                .unwrap_or(1)
-                .min(100),
-        )
+        let count =
+            block.child(keyword).and_then(|node| value::parse_number(node, 1, u32::MAX, outcomes));
+        Some(count.unwrap_or(1).min(100))
     };
     Some(Entry {
         interval: Some(format_agent_duration(interval)),

@@ -9,14 +9,20 @@ use lvsmesh_core::model::VrrpVersion;
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::statement_results::Outcomes;
 
+/// Returns the statement's first value.
+pub(super) fn required<'a>(node: &'a Node, outcomes: &mut Outcomes) -> Option<&'a str> {
+    let text = node.value(1);
+    if text.is_none() {
+        outcomes.mark_invalid(node.id, "missing value");
+    }
+    text
+}
+
 pub(super) fn parse_number<T>(node: &Node, min: T, max: T, outcomes: &mut Outcomes) -> Option<T>
 where
     T: FromStr + PartialOrd + std::fmt::Display,
 {
-    let Some(text) = node.value(1) else {
-        outcomes.mark_invalid(node.id, "missing value");
-        return None;
-    };
+    let text = required(node, outcomes)?;
     match text.parse::<T>() {
         Ok(value) if value >= min && value <= max => Some(value),
         Ok(_) | Err(_) => {
@@ -35,10 +41,7 @@ pub(super) fn parse_next<'a, T: FromStr>(
 
 /// Parses decimal seconds. The document has whole milliseconds, so a finer value is rounded and reported.
 pub(super) fn parse_timer(node: &Node, outcomes: &mut Outcomes) -> Option<Duration> {
-    let Some(text) = node.value(1) else {
-        outcomes.mark_invalid(node.id, "missing value");
-        return None;
-    };
+    let text = required(node, outcomes)?;
     let Some((duration, is_exact)) = parse_seconds(text) else {
         outcomes.mark_invalid(node.id, format!("invalid number of seconds `{text}`"));
         return None;
@@ -76,10 +79,7 @@ pub(super) fn parse_seconds(text: &str) -> Option<(Duration, bool)> {
 /// Parses the statement's first value as an interface name. The kernel accepts almost any name, but unusual characters
 /// such as `=` or typographic quotes are treated as typos.
 pub(super) fn parse_interface(node: &Node, outcomes: &mut Outcomes) -> Option<String> {
-    let Some(name) = node.value(1) else {
-        outcomes.mark_invalid(node.id, "missing value");
-        return None;
-    };
+    let name = required(node, outcomes)?;
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-@+".contains(c);
     if name.chars().all(is_allowed) {
         return Some(name.to_owned());
