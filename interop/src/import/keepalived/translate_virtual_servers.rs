@@ -336,27 +336,18 @@ pub(super) fn build_fleet_settings(
     let mut fleet = Fleet::default();
     let mut timeouts = directors.iter().filter_map(|director| director.ipvs_timeouts);
     if let Some(first) = timeouts.next() {
-        let timeout = |seconds: Option<u32>| {
-            seconds.filter(|seconds| *seconds > 0).map(|it| Duration::from_secs(it.into()))
-        };
-        fleet.ipvs.timeouts = model::Timeouts {
-            tcp: timeout(first.tcp),
-            tcp_fin: timeout(first.tcp_fin),
-            udp: timeout(first.udp),
-        };
         let limit = &limits::IPVS_TIMEOUT;
-        for timeout in [
-            &mut fleet.ipvs.timeouts.tcp,
-            &mut fleet.ipvs.timeouts.tcp_fin,
-            &mut fleet.ipvs.timeouts.udp,
-        ] {
-            if let Some(too_long) = timeout.filter(|timeout| !limit.contains(timeout)) {
-                let (too_long, max) = (text::duration(too_long), text::duration(*limit.end()));
-                outcomes
-                    .mark_changed(first.statement_id, format!("{too_long} was limited to {max}"));
-                *timeout = Some(*limit.end());
+        let translate = |seconds: Option<u32>| {
+            let timeout = Duration::from_secs(seconds.filter(|seconds| *seconds > 0)?.into());
+            if limit.contains(&timeout) {
+                return Some(timeout);
             }
-        }
+            let (too_long, max) = (text::duration(timeout), text::duration(*limit.end()));
+            outcomes.mark_changed(first.statement_id, format!("{too_long} was limited to {max}"));
+            Some(*limit.end())
+        };
+        let [tcp, tcp_fin, udp] = [first.tcp, first.tcp_fin, first.udp].map(translate);
+        fleet.ipvs.timeouts = model::Timeouts { tcp, tcp_fin, udp };
         for other in timeouts {
             if (other.tcp, other.tcp_fin, other.udp) != (first.tcp, first.tcp_fin, first.udp) {
                 let first = positions.describe(first.statement_id);

@@ -29,21 +29,15 @@ impl GarpSettings {
             "garp_master_delay" => self.second_burst_delay = value::parse_timer(node, outcomes),
             "garp_master_refresh" => {
                 let duration = value::parse_timer(node, outcomes);
-                let clamped = duration.map(|duration| {
-                    if duration.is_zero() {
-                        duration
-                    } else {
-                        clamp_duration(duration, &limits::GARP_REFRESH)
-                    }
+                self.refresh_interval = duration.map(|duration| match duration {
+                    Duration::ZERO => duration,
+                    _ => clamp_and_report(node, duration, &limits::GARP_REFRESH, outcomes),
                 });
-                report_if_clamped(node, duration, clamped, outcomes);
-                self.refresh_interval = clamped;
             }
             "garp_interval" | "gna_interval" => {
                 let duration = value::parse_timer(node, outcomes);
                 let clamped =
-                    duration.map(|duration| clamp_duration(duration, &limits::GARP_INTERVAL));
-                report_if_clamped(node, duration, clamped, outcomes);
+                    duration.map(|it| clamp_and_report(node, it, &limits::GARP_INTERVAL, outcomes));
                 self.packet_interval = self.packet_interval.max(clamped);
             }
             _ => {}
@@ -66,20 +60,16 @@ impl GarpSettings {
     }
 }
 
-fn clamp_duration(duration: Duration, range: &std::ops::RangeInclusive<Duration>) -> Duration {
-    duration.clamp(*range.start(), *range.end())
-}
-
-fn report_if_clamped(
+fn clamp_and_report(
     node: &Node,
-    original: Option<Duration>,
-    clamped: Option<Duration>,
+    original: Duration,
+    range: &std::ops::RangeInclusive<Duration>,
     outcomes: &mut Outcomes,
-) {
-    if let (Some(original), Some(clamped)) = (original, clamped)
-        && original != clamped
-    {
+) -> Duration {
+    let clamped = original.clamp(*range.start(), *range.end());
+    if original != clamped {
         let [original, clamped] = [original, clamped].map(text::duration);
         outcomes.mark_changed(node.id, format!("{original} was changed to {clamped}"));
     }
+    clamped
 }
