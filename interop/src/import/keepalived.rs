@@ -187,24 +187,8 @@ fn report_statements(
             (None, BlockContent::NoBlock) => (Outcome::Unknown, "unexpected block"),
             (None, BlockContent::Keywords(_)) => (Outcome::Unknown, unknown_note.as_str()),
         };
-        let (outcome, note) = match (recorded, inherited) {
-            (Some(recorded), None) => recorded,
-            (Some(recorded), Some(inherited)) => {
-                if recorded.0 >= inherited.0 {
-                    recorded
-                } else {
-                    inherited
-                }
-            }
-            (None, Some(inherited)) => {
-                if default_outcome.0 >= inherited.0 {
-                    default_outcome
-                } else {
-                    inherited
-                }
-            }
-            (None, None) => default_outcome,
-        };
+        let own = recorded.unwrap_or(default_outcome);
+        let (outcome, note) = inherited.filter(|(outcome, _)| *outcome > own.0).unwrap_or(own);
         match (skipped_block, recorded.filter(|(outcome, _)| outcome.is_loss())) {
             // Show an unknown keyword or another loss on its own line, because it may be why the block was skipped.
             (Some(_), _) if !unknown_note.is_empty() => {

@@ -141,16 +141,10 @@ impl Report {
         fate: Outcome,
         note: impl Into<String>,
     ) {
-        let (words, note) =
-            (truncate_for_display(words.as_ref()), replace_control_chars(&note.into()));
-        self.lines.push(Line {
-            place,
-            words,
-            fate,
-            note,
-            inside: Some(block.clone()),
-            follows_keepalived: false,
-        });
+        self.add(place, words, fate, note);
+        if let Some(line) = self.lines.last_mut() {
+            line.inside = Some(block.clone());
+        }
     }
 
     /// Records that keepalived skips or corrects the last added line in the same way.
@@ -215,11 +209,7 @@ impl Report {
     /// definition is used several times.
     pub(crate) fn sort_lines(&mut self, files: &[Arc<str>]) {
         let ranks: BTreeMap<&Arc<str>, usize> = files.iter().zip(0..).collect();
-        let rank = |file: &Arc<str>| ranks.get(file);
-        self.lines.sort_by(|left, right| {
-            (rank(&left.place.file), left.place.line)
-                .cmp(&(rank(&right.place.file), right.place.line))
-        });
+        self.lines.sort_by_key(|line| (ranks.get(&line.place.file), line.place.line));
         self.lines.dedup();
         // A conditional line counts as imported if it applies to any director.
         let is_skipped = |line: &Line| line.fate == Outcome::Idle && line.words.starts_with('@');
