@@ -284,10 +284,9 @@ impl<'a> Reader<'a> {
             if self.should_stop(&place, &line) {
                 return;
             }
-            match self.evaluate_condition(&place, &line) {
-                ConditionResult::Absent => {}
-                ConditionResult::Met(rest) => line = rest,
-                ConditionResult::NotMet => return,
+            if line.starts_with('@') {
+                let Some(rest) = self.evaluate_condition(&place, &line) else { return };
+                line = rest;
             }
             if let Some((name, value)) = parse_definition(&line) {
                 self.report.add(place, &line, Outcome::Taken, "");
@@ -363,9 +362,9 @@ impl<'a> Reader<'a> {
         self.report_syntax_errors(errors);
     }
 
-    /// Evaluates an `@id` or `@^id` prefix.
-    fn evaluate_condition(&mut self, place: &Place, line: &str) -> ConditionResult {
-        let Some(rest) = line.strip_prefix('@') else { return ConditionResult::Absent };
+    /// Evaluates the `@id` or `@^id` that starts `line`. Returns the rest of the line if the condition is met.
+    fn evaluate_condition(&mut self, place: &Place, line: &str) -> Option<String> {
+        let rest = line.strip_prefix('@')?;
         let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
         let (wanted_id, rest) = rest.split_at(end);
         let (is_negated, wanted_id) =
@@ -373,7 +372,7 @@ impl<'a> Reader<'a> {
         let Some(id) = self.config_id else {
             let reason = "this conditional line depends on the director: name it with --node NAME=FILE or --id";
             self.report.add(place.clone(), line, Outcome::Wrong, reason);
-            return ConditionResult::NotMet;
+            return None;
         };
         if (id == wanted_id) == is_negated {
             self.report.add(
@@ -382,9 +381,9 @@ impl<'a> Reader<'a> {
                 Outcome::Idle,
                 format!("does not apply to director {id}"),
             );
-            return ConditionResult::NotMet;
+            return None;
         }
-        ConditionResult::Met(rest.trim().to_owned())
+        Some(rest.trim().to_owned())
     }
 
     /// Finds the first use of a defined parameter: `${NAME}`, or `$NAME` before whitespace or the end of the line.
@@ -419,12 +418,6 @@ impl<'a> Reader<'a> {
             (None, _) => None,
         }
     }
-}
-
-enum ConditionResult {
-    Absent,
-    Met(String),
-    NotMet,
 }
 
 /// Returns the file pattern if the line is any form of `include`.
