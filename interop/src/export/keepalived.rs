@@ -242,9 +242,7 @@ impl Writer {
     }
 
     fn write_mail_settings(&mut self, mail: &Mail) {
-        self.write_block("notification_email", |out| {
-            mail.to.iter().for_each(|to| out.write_line(to));
-        });
+        self.write_list("notification_email", &mail.to);
         self.write_line(format_args!("notification_email_from {}", mail.from));
         self.write_line(format_args!("smtp_server {} {}", mail.server, mail.port()));
         if let Some(helo) = &mail.helo {
@@ -325,16 +323,11 @@ impl Writer {
                 // keepalived warns about a route that it cannot track because the route has no interface.
                 let no_track_suffix =
                     |route: &VipRoute| if route.interface.is_none() { " no_track" } else { "" };
-                out.write_block("virtual_routes", |out| {
-                    vip.routes
-                        .iter()
-                        .for_each(|it| out.write_line(format_args!("{it}{}", no_track_suffix(it))));
-                });
+                let routes = vip.routes.iter().map(|it| format!("{it}{}", no_track_suffix(it)));
+                out.write_list("virtual_routes", routes);
             }
             if !vip.rules.is_empty() {
-                out.write_block("virtual_rules", |out| {
-                    vip.rules.iter().for_each(|it| out.write_line(it));
-                });
+                out.write_list("virtual_rules", &vip.rules);
             }
             out.write_instance_scripts(document, vip, priority);
             // keepalived's adverts list addresses of only one family.
@@ -389,9 +382,7 @@ impl Writer {
                 director_peers.chain(configured_peers.iter().copied()).collect();
             // keepalived refuses an empty list.
             if !peers.is_empty() || other_directors.is_none() {
-                self.write_block("unicast_peer", |out| {
-                    peers.iter().for_each(|peer| out.write_line(peer));
-                });
+                self.write_list("unicast_peer", &peers);
             }
         }
         let (garp, default) = (vip.garp, Garp::default());

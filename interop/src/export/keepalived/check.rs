@@ -156,14 +156,20 @@ impl Writer {
         if let Some(fwmark) = check.fwmark {
             self.write_line(format_args!("fwmark {fwmark}"));
         }
+        self.write_check_interval(check, default_interval);
+        self.write_line(format_args!("connect_timeout {}", format_seconds(check.timeout)));
+        self.write_check_retries(check);
+    }
+
+    pub(super) fn write_check_interval(&mut self, check: &Check, default_interval: Duration) {
         if check.interval != default_interval {
             self.write_line(format_args!("delay_loop {}", format_seconds(check.interval)));
         }
-        self.write_line(format_args!("connect_timeout {}", format_seconds(check.timeout)));
+    }
+
+    pub(super) fn write_check_retries(&mut self, check: &Check) {
+        let delay = format_seconds(check.delay_before_retry);
         self.write_line(format_args!("retry {}", check.retries));
-        self.write_line(format_args!(
-            "delay_before_retry {}",
-            format_seconds(check.delay_before_retry)
-        ));
+        self.write_line(format_args!("delay_before_retry {delay}"));
     }
 }

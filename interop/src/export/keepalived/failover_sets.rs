@@ -82,7 +82,7 @@ impl Writer {
         }
         let has_weights = !self.tracking_weights(document, set).is_empty();
         self.write_block(format_args!("vrrp_sync_group {set}"), |out| {
-            out.write_block("group", |out| instances.iter().for_each(|name| out.write_line(name)));
+            out.write_list("group", &instances);
             if has_weights {
                 // Without this, keepalived ignores the weighted items of a sync group's instances.
                 out.write_line("sync_group_tracking_weight");

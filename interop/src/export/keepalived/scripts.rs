@@ -17,7 +17,7 @@ const NOTIFY_STATES: [&str; 5] = ["master", "backup", "fault", "stop", "deleted"
 
 /// Formats a command as a single quoted value, with its placeholders substituted. keepalived resolves quotes and
 /// backslashes twice: in the line, and again when it splits the command into arguments.
-fn format_command(words: &[String], substitutions: &[(&str, &str)]) -> String {
+fn format_command(entry: &Entry, substitutions: &[(&str, &str)]) -> String {
     let word = |word: &String| {
         let word = substitutions
             .iter()
@@ -28,7 +28,7 @@ fn format_command(words: &[String], substitutions: &[(&str, &str)]) -> String {
             format!("'{}'", word.replace('\\', r"\\").replace('\'', r"\'"))
         }
     };
-    quote_if_needed(&words.iter().map(word).collect::<Vec<_>>().join(" "))
+    quote_if_needed(&entry.command.iter().flatten().map(word).collect::<Vec<_>>().join(" "))
 }
 
 /// Formats a script's user as `USER [GROUP]`. With script security, keepalived drops a script without one unless the
@@ -128,10 +128,7 @@ impl Writer {
         };
         for (name, entry) in &tracked_scripts(&track) {
             self.write_block(format_args!("vrrp_script {name}"), |out| {
-                out.write_line(format_args!(
-                    "script {}",
-                    format_command(entry.command.as_deref().unwrap_or_default(), &[])
-                ));
+                out.write_line(format_args!("script {}", format_command(entry, &[])));
                 // keepalived requires whole seconds, and a timeout no longer than the interval.
                 let interval = interval(entry).as_secs().max(1);
                 let timeout = resolve_duration(&entry.timeout, &track.usual.timeout, 3)
@@ -252,13 +249,9 @@ impl Writer {
         }
         let (instance, priority) = (self.instance_name(group).to_owned(), priority.to_string());
         let (mut generic_scripts, mut per_state_scripts) = (Vec::new(), Vec::new());
-        generic_scripts.extend(
-            notify
-                .usual
-                .command
-                .is_some()
-                .then(|| Entry { user: Some(User::One("root".into())), ..notify.usual.clone() }),
-        );
+        if notify.usual.command.is_some() {
+            generic_scripts.push(Entry { user: Some(User::One("root".into())), ..notify.usual });
+        }
         for mut entry in notify.script.into_values().filter(|it| it.vip.as_deref() == Some(group)) {
             if entry.ensure.is_some() {
                 self.add_note(format!(
@@ -328,7 +321,7 @@ impl Writer {
         substitutions: &[(&str, &str)],
     ) {
         let Some(entry) = scripts.next() else { return };
-        let command = format_command(entry.command.as_deref().unwrap_or_default(), substitutions);
+        let command = format_command(entry, substitutions);
         let user = self.script_user(entry);
         self.write_line(format_args!("{keyword} {command} {user}"));
         if scripts.next().is_some() {
@@ -356,19 +349,10 @@ impl Writer {
             (real_server.ip().to_string(), check.port.unwrap_or(real_server.port()).to_string());
         let substitutions = [("{address}", address.as_str()), ("{port}", &port)];
         self.write_block("MISC_CHECK", |out| {
-            out.write_line(format_args!(
-                "misc_path {}",
-                format_command(entry.command.as_deref().unwrap_or_default(), &substitutions)
-            ));
+            out.write_line(format_args!("misc_path {}", format_command(&entry, &substitutions)));
             out.write_line(format_args!("misc_timeout {}", check.timeout.as_secs().max(1)));
-            if check.interval != default_interval {
-                out.write_line(format_args!("delay_loop {}", format_seconds(check.interval)));
-            }
-            out.write_line(format_args!("retry {}", check.retries));
-            out.write_line(format_args!(
-                "delay_before_retry {}",
-                format_seconds(check.delay_before_retry)
-            ));
+            out.write_check_interval(check, default_interval);
+            out.write_check_retries(check);
             if check.dynamic {
                 out.write_line("misc_dynamic");
             }

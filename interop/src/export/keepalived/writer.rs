@@ -1,7 +1,7 @@
 //! Writes indented lines and blocks in keepalived.conf syntax.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::net::IpAddr;
 
 use crate::agent_config::AgentFile;
@@ -28,7 +28,7 @@ impl Writer {
         Self { agent_file, ..Self::default() }
     }
 
-    pub(super) fn write_line(&mut self, line: impl std::fmt::Display) {
+    pub(super) fn write_line(&mut self, line: impl Display) {
         let indent = self.block_depth * 4;
         // Writing to a string cannot fail.
         let _ok = writeln!(self.text, "{:indent$}{line}", "");
@@ -45,11 +45,7 @@ impl Writer {
         self.write_line(format_args!("{keyword} {quoted}"));
     }
 
-    pub(super) fn write_block(
-        &mut self,
-        header: impl std::fmt::Display,
-        write_body: impl FnOnce(&mut Self),
-    ) {
+    pub(super) fn write_block(&mut self, header: impl Display, write_body: impl FnOnce(&mut Self)) {
         self.write_line(format_args!("{header} {{"));
         self.block_depth += 1;
         write_body(self);
@@ -58,6 +54,11 @@ impl Writer {
         if self.block_depth == 0 {
             self.text.push('\n');
         }
+    }
+
+    /// Writes a block with one line for each item.
+    pub(super) fn write_list(&mut self, keyword: &str, items: impl IntoIterator<Item: Display>) {
+        self.write_block(keyword, |out| items.into_iter().for_each(|item| out.write_line(item)));
     }
 
     pub(super) fn add_note(&mut self, note: String) {
