@@ -212,19 +212,17 @@ impl TryFrom<internal::Discovered> for Discovered {
         };
         let real_servers =
             decode_all(wire.real_servers, |server| decode_discovered_server(&server))?;
-        let unhealthy =
-            wire.unhealthy.iter().map(|at| parse_field("discovered.unhealthy", at, "ADDRESS:PORT"));
-        let unlisted =
-            wire.unlisted.iter().map(|at| parse_field("discovered.unlisted", at, "ADDRESS:PORT"));
-        let inherited =
-            wire.inherited.iter().map(|at| parse_field("discovered.inherited", at, "ADDRESS:PORT"));
+        let parse_all =
+            |field: &'static str, texts: &[String]| -> Result<BTreeSet<_>, DecodeError> {
+                texts.iter().map(|text| parse_field(field, text, "ADDRESS:PORT")).collect()
+            };
         Ok(Self {
             pool: wire.pool,
             status,
             real_servers,
-            unhealthy: unhealthy.collect::<Result<_, _>>()?,
-            unlisted: unlisted.collect::<Result<_, _>>()?,
-            inherited: inherited.collect::<Result<_, _>>()?,
+            unhealthy: parse_all("discovered.unhealthy", &wire.unhealthy)?,
+            unlisted: parse_all("discovered.unlisted", &wire.unlisted)?,
+            inherited: parse_all("discovered.inherited", &wire.inherited)?,
         })
     }
 }
@@ -252,6 +250,15 @@ pub(super) fn parse_field<T: std::str::FromStr>(
     expected: &'static str,
 ) -> Result<T, DecodeError> {
     text.parse().map_err(|_| DecodeError::Field { field, value: text.to_owned(), expected })
+}
+
+/// Parses a field, or returns `None` if it is empty.
+pub(super) fn parse_optional<T: std::str::FromStr>(
+    field: &'static str,
+    text: &str,
+    expected: &'static str,
+) -> Result<Option<T>, DecodeError> {
+    (!text.is_empty()).then(|| parse_field(field, text, expected)).transpose()
 }
 
 pub(super) fn decode_all<W, T, E>(

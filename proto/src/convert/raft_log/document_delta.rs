@@ -86,7 +86,7 @@ pub(super) fn decode_amend(wire: internal::Amend) -> Result<Amend, DecodeError> 
     Ok(Amend {
         base: wire.base,
         amendment: decode_delta(wire.amendment.ok_or(missing)?)?,
-        cleared: wire.cleared.iter().map(|it| drain::parse_target(it)).collect::<Result<_, _>>()?,
+        cleared: drain::parse_targets(&wire.cleared)?,
         drain: super::removals::decode_drain(wire.drain_ms),
         author: wire.author,
         message: wire.message,

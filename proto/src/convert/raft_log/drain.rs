@@ -38,6 +38,10 @@ pub(super) fn parse_target(text: &str) -> Result<Place, DecodeError> {
     Ok(Place { service: service.map(ToOwned::to_owned), ..place })
 }
 
+pub(super) fn parse_targets(texts: &[String]) -> Result<Vec<Place>, DecodeError> {
+    texts.iter().map(|text| parse_target(text)).collect()
+}
+
 pub(super) fn to_snapshot((place, drain): &(Place, Drain)) -> internal::Drained {
     internal::Drained { place: format_target(place), drain: Some(drain.into()) }
 }

@@ -197,50 +197,30 @@ fn decode_command(
         Wire::Admit(wire) => Command::Admit((&wire).try_into()?),
         Wire::Remove(name) => Command::Remove { name, vacates },
         Wire::Ready(wire) => Command::Ready(wire.into()),
-        Wire::Health(wire) => Command::Health(
-            wire.changes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-        ),
-        Wire::Suspect(wire) => Command::Suspect(
-            wire.changes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-        ),
+        Wire::Health(wire) => Command::Health(decode_all(wire.changes, TryInto::try_into)?),
+        Wire::Suspect(wire) => Command::Suspect(decode_all(wire.changes, TryInto::try_into)?),
         Wire::Addresses(wire) => {
             wire.parse().map(|(node, addresses)| Command::Addresses { node, addresses })?
         }
-        Wire::DynamicWeights(wire) => Command::DynamicWeights(
-            wire.weights.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-        ),
-        Wire::SlowStart(wire) => Command::SlowStart(
-            wire.steps.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-        ),
+        Wire::DynamicWeights(wire) => {
+            Command::DynamicWeights(decode_all(wire.weights, TryInto::try_into)?)
+        }
+        Wire::SlowStart(wire) => Command::SlowStart(decode_all(wire.steps, TryInto::try_into)?),
         Wire::Discovered(wire) => Command::Discovered(wire.try_into()?),
         Wire::Reports(wire) => Command::Reports(wire.reports.into_iter().map(Into::into).collect()),
         Wire::Drain(wire) => Command::Drain {
-            places: wire
-                .places
-                .iter()
-                .map(|text| drain::parse_target(text))
-                .collect::<Result<_, _>>()?,
+            places: drain::parse_targets(&wire.places)?,
             drain: wire.drain.map(Into::into),
         },
-        Wire::Rebooted(wire) => Command::Rebooted {
-            places: wire
-                .places
-                .iter()
-                .map(|text| drain::parse_target(text))
-                .collect::<Result<_, _>>()?,
-        },
+        Wire::Rebooted(wire) => Command::Rebooted { places: drain::parse_targets(&wire.places)? },
         Wire::Overrides(wire) => Command::Override {
-            places: wire
-                .places
-                .iter()
-                .map(|text| drain::parse_target(text))
-                .collect::<Result<_, _>>()?,
+            places: drain::parse_targets(&wire.places)?,
             value: wire.value.map(overrides::decode_override).transpose()?,
         },
         Wire::EndOverrides(unix_ms) => Command::EndOverrides { unix_ms },
         Wire::Routes(wire) => Command::Routes {
             node: NodeId(wire.node),
-            reports: wire.reports.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+            reports: decode_all(wire.reports, TryInto::try_into)?,
         },
         Wire::DrainDirector(wire) => {
             Command::DrainDirector { name: wire.name, drain: wire.drain.map(Into::into) }
@@ -275,9 +255,7 @@ fn decode_command(
             unix_ms: wire.unix_ms,
         },
         Wire::RevokeOperator(which) => Command::RevokeOperator { which },
-        Wire::Observed(wire) => Command::Observed(
-            wire.facts.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-        ),
+        Wire::Observed(wire) => Command::Observed(decode_all(wire.facts, TryInto::try_into)?),
     })
 }
 

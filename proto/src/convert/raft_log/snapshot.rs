@@ -10,7 +10,9 @@ use lvsmesh_core::state::{EarlierRevision, History, Inconsistent, Parts, Revisio
 use lvsmesh_core::version::OLDEST;
 use prost::Message as _;
 
-use super::common_types::{EXPECTED_ADDRESS, EXPECTED_FLEET_ID, decode_all, parse_field};
+use super::common_types::{
+    EXPECTED_ADDRESS, EXPECTED_FLEET_ID, decode_all, parse_field, parse_optional,
+};
 use super::error::{DecodeError, check_feature_level};
 use super::{
     adaptive_policy, change_confirmation, document_delta, drain, events, key_rotation, operators,
@@ -162,9 +164,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
     let parts = Parts {
         applied: snapshot.applied,
         fleet: snapshot.fleet,
-        fleet_id: (!snapshot.fleet_id.is_empty())
-            .then(|| parse_field("snapshot.fleet_id", &snapshot.fleet_id, EXPECTED_FLEET_ID))
-            .transpose()?,
+        fleet_id: parse_optional("snapshot.fleet_id", &snapshot.fleet_id, EXPECTED_FLEET_ID)?,
         recent_changes: recent_changes::decode(snapshot.recent_changes.unwrap_or_default())?,
         history,
         pending_change,

@@ -6,6 +6,7 @@ use lvsmesh_core::command::{Candidate, Enrol};
 use lvsmesh_core::model::{NodeId, Role};
 use lvsmesh_core::pki::join_tokens::Token;
 
+use super::common_types::parse_optional;
 use super::error::DecodeError;
 use crate::{internal::v1 as internal, v1};
 
@@ -114,20 +115,4 @@ pub(super) fn decode_digest<const N: usize>(
         value: format!("{} bytes", bytes.len()),
         expected: if N == 32 { "32 bytes" } else { "20 bytes" },
     })
-}
-
-/// Parses a field, or returns `None` if it is empty.
-fn parse_optional<T: std::str::FromStr>(
-    field: &'static str,
-    text: &str,
-    expected: &'static str,
-) -> Result<Option<T>, DecodeError> {
-    match text {
-        "" => Ok(None),
-        text => text.parse().map(Some).map_err(|_| DecodeError::Field {
-            field,
-            value: text.to_owned(),
-            expected,
-        }),
-    }
 }
