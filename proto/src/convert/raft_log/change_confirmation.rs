@@ -68,25 +68,15 @@ pub(super) fn encode_pending_change(
     pending: &PendingChange,
     document: &Document,
 ) -> internal::PendingChange {
-    let PendingChange {
-        author,
-        back_to,
-        before,
-        within_ms,
-        left_ms,
-        index,
-        unix_ms,
-        healthy_before,
-    } = pending;
     internal::PendingChange {
-        author: author.clone(),
-        back_to: *back_to,
-        back: Some((&DocumentDelta::between(document, before)).into()),
-        within_ms: *within_ms,
-        left_ms: *left_ms,
-        index: *index,
-        unix_ms: *unix_ms,
-        healthy_before: healthy_before.clone(),
+        author: pending.author.clone(),
+        back_to: pending.back_to,
+        back: Some((&DocumentDelta::between(document, &pending.before)).into()),
+        within_ms: pending.within_ms,
+        left_ms: pending.left_ms,
+        index: pending.index,
+        unix_ms: pending.unix_ms,
+        healthy_before: pending.healthy_before.clone(),
     }
 }
 
@@ -100,25 +90,14 @@ pub(super) fn decode_pending_change(
         .map(document_delta::decode_delta)
         .transpose()?
         .and_then(|rollback| rollback.apply_to(document));
-    let internal::PendingChange {
-        author,
-        back_to,
-        within_ms,
-        left_ms,
-        index,
-        unix_ms,
-        healthy_before,
-        ..
-    } = wire;
-    let before = Arc::new(rollback.ok_or(missing)?);
     Ok(PendingChange {
-        author,
-        back_to,
-        before,
-        within_ms,
-        left_ms,
-        index,
-        unix_ms,
-        healthy_before,
+        author: wire.author,
+        back_to: wire.back_to,
+        before: Arc::new(rollback.ok_or(missing)?),
+        within_ms: wire.within_ms,
+        left_ms: wire.left_ms,
+        index: wire.index,
+        unix_ms: wire.unix_ms,
+        healthy_before: wire.healthy_before,
     })
 }
