@@ -6,7 +6,7 @@
 pub mod listing;
 pub(crate) mod normalize;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::SplitAsciiWhitespace;
 
@@ -58,8 +58,8 @@ pub fn parse_service_selector(text: &str) -> Result<IpvsService, String> {
 pub struct Rules {
     pub services: Vec<IpvsService>,
     service_indexes: BTreeMap<ServiceIdentity, usize>,
-    /// Index of each real server within its service, by service index, address and port.
-    destination_indexes: BTreeMap<(usize, String, u32), usize>,
+    /// The service index, address and port of each real server.
+    destination_keys: BTreeSet<(usize, String, u32)>,
 }
 
 /// Protocol, address, port, fwmark, and whether the service is IPv6.
@@ -97,8 +97,7 @@ impl Rules {
                 let service = &mut self.services[index];
                 let destination = parse_destination(&options, service)?;
                 let key = (index, destination.address.clone(), destination.port);
-                let next_index = service.destinations.len();
-                if *self.destination_indexes.entry(key).or_insert(next_index) != next_index {
+                if !self.destination_keys.insert(key) {
                     return Err("this real server was already added to the service".to_owned());
                 }
                 service.destinations.push(destination);
