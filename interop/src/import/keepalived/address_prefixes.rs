@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use lvsmesh_core::model::{Attach, Document, MAIN_TABLE, Vip};
 use lvsmesh_core::vip_engine::prefix_candidates;
 
-use super::interpret::{DirectorConfig, VrrpInstance};
+use super::interpret::DirectorConfig;
 use crate::import::behaviour_differences::abbreviate_list;
 use crate::import::report::Report;
 use crate::import::statement_results::Outcomes;
@@ -25,7 +25,7 @@ pub(super) fn keep_prefixes(
     report: &mut Report,
 ) {
     let instances = Vec::from_iter(directors.iter().flat_map(|director| &director.instances));
-    let own_addresses = Vec::from_iter(instances.iter().flat_map(|it| advert_addresses(it)));
+    let own_addresses = Vec::from_iter(instances.iter().flat_map(|it| it.advert_addresses()));
     let routes = instances.iter().flat_map(|it| &it.routes);
     let default_routes = routes.filter(|line| line.item.to.prefix_len() == 0);
     let gateways = Vec::from_iter(default_routes.filter_map(|it| Some((it.item.via?, it))));
@@ -64,12 +64,6 @@ pub(super) fn keep_prefixes(
         vip.keep_prefix =
             vip.attach == Attach::Address && ipv4_subnets(vip).any(|it| is_foreign(&it));
     }
-}
-
-/// Returns the directors' own addresses that an instance names.
-fn advert_addresses(instance: &VrrpInstance) -> impl Iterator<Item = IpAddr> {
-    let source = instance.advert_source.map(|(address, _)| address);
-    instance.vrrp.peers.listed().iter().copied().chain(source)
 }
 
 /// Returns the group's IPv4 addresses that have a prefix length.

@@ -320,11 +320,8 @@ fn real_servers(entry: &Entry) -> impl Iterator<Item = (IpAddr, Forwarding)> {
 
 /// Whether a source or unicast peer of the adverts is also a real server that has the VIP.
 fn has_dual_role(groups: &[Instances<'_>], entries: &[Entry]) -> bool {
-    let mut addresses: BTreeSet<IpAddr> = BTreeSet::new();
-    for (_, instance) in groups.iter().flatten() {
-        addresses.extend(instance.advert_source.map(|(address, _)| address));
-        addresses.extend(instance.vrrp.peers.listed());
-    }
+    let addresses: BTreeSet<IpAddr> =
+        groups.iter().flatten().flat_map(|(_, it)| it.advert_addresses()).collect();
     let mut servers = entries.iter().flat_map(real_servers);
     servers
         .any(|(address, forwarding)| forwarding != Forwarding::Nat && addresses.contains(&address))

@@ -58,6 +58,12 @@ impl VrrpInstance {
         self.addresses.iter().min_by_key(|it| it.interface.is_some()).map(|it| it.address)
     }
 
+    /// Returns the directors' own addresses that the instance names.
+    pub(crate) fn advert_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let source = self.advert_source.map(|(address, _)| address);
+        self.vrrp.peers.listed().iter().copied().chain(source)
+    }
+
     /// Returns the interfaces whose addresses are all excluded. Their VIP groups must still advertise one.
     pub(crate) fn excluded_only_interfaces(&self) -> BTreeSet<&String> {
         let interfaces = |is_excluded: bool| -> BTreeSet<&String> {
