@@ -79,12 +79,8 @@ impl From<&Check> for v1::Check {
             path: http.map(|http| http.path.clone()).unwrap_or_default(),
             method: method.into(),
             http2: http.is_some_and(|http| http.http2),
-            headers: http
-                .map(|http| http.headers.iter().map(Into::into).collect())
-                .unwrap_or_default(),
-            status: http
-                .map(|http| http.status.iter().map(Statuses::to_string).collect())
-                .unwrap_or_default(),
+            headers: http.iter().flat_map(|http| &http.headers).map(Into::into).collect(),
+            status: http.iter().flat_map(|http| &http.status).map(Statuses::to_string).collect(),
             body: http.and_then(|http| http.body.clone()).unwrap_or_default(),
             digest: http.and_then(|http| http.digest.clone()).unwrap_or_default(),
             command: check.command.clone().unwrap_or_default(),
