@@ -31,14 +31,10 @@ settings! {
 enum_fields!(NoQuorum: NO_QUORUM);
 
 pub(crate) const NO_QUORUM: Keywords<NoQuorum> =
-    Keywords { noun: "no-quorum policy", all: &NoQuorum::ALL, name: NoQuorum::name, planned: &[] };
+    Keywords { noun: "no-quorum policy", all: &NoQuorum::ALL, name: NoQuorum::name };
 
-pub(crate) const FAILBACK: Keywords<&'static str> = Keywords {
-    noun: "failback policy",
-    all: &Failback::WORDS,
-    name: std::convert::identity,
-    planned: &[],
-};
+pub(crate) const FAILBACK: Keywords<&'static str> =
+    Keywords { noun: "failback policy", all: &Failback::WORDS, name: std::convert::identity };
 
 /// Valid times for which a preferred director must stay eligible before `failback: delayed` moves the VIPs to it.
 /// Eligibility is checked twice a second.

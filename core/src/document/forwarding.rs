@@ -19,7 +19,6 @@ pub(crate) const FORWARDING: Keywords<Forwarding> = Keywords {
     noun: "forwarding method",
     all: &[Forwarding::Dr, Forwarding::Nat, Forwarding::Tunnel(Encapsulation::Ipip)],
     name: Forwarding::name,
-    planned: &[],
 };
 
 pub(crate) const TUNNEL_KIND: Keywords<Encapsulation> = Keywords {
@@ -30,15 +29,10 @@ pub(crate) const TUNNEL_KIND: Keywords<Encapsulation> = Keywords {
         Encapsulation::Gre { checksum: TunnelChecksum::None },
     ],
     name: Encapsulation::name,
-    planned: &[],
 };
 
-pub(crate) const TUNNEL_CHECKSUM: Keywords<TunnelChecksum> = Keywords {
-    noun: "tunnel checksum",
-    all: &TunnelChecksum::ALL,
-    name: TunnelChecksum::name,
-    planned: &[],
-};
+pub(crate) const TUNNEL_CHECKSUM: Keywords<TunnelChecksum> =
+    Keywords { noun: "tunnel checksum", all: &TunnelChecksum::ALL, name: TunnelChecksum::name };
 
 /// Reads the `forwarding` and `tunnel` keys.
 pub(super) fn read(map: &mut Map<'_, '_>) -> Option<Forwarding> {

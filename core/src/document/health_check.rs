@@ -88,15 +88,14 @@ settings! {
 enum_fields!(Through: THROUGH, By: BY);
 
 pub(crate) const CHECK_KIND: Keywords<CheckKind> =
-    Keywords { noun: "check", all: &CheckKind::ALL, name: CheckKind::name, planned: &[] };
+    Keywords { noun: "check", all: &CheckKind::ALL, name: CheckKind::name };
 
 /// Values of `through`, which selects the network path of a probe.
 pub(crate) const THROUGH: Keywords<Through> =
-    Keywords { noun: "probe path", all: &Through::ALL, name: Through::name, planned: &[] };
+    Keywords { noun: "probe path", all: &Through::ALL, name: Through::name };
 
 /// Values of `by`, which selects the node that sends a probe.
-pub(crate) const BY: Keywords<By> =
-    Keywords { noun: "prober", all: &By::ALL, name: By::name, planned: &[] };
+pub(crate) const BY: Keywords<By> = Keywords { noun: "prober", all: &By::ALL, name: By::name };
 
 /// Decides whether a kind of health check accepts a given key.
 type KindPredicate = fn(CheckKind) -> bool;

@@ -69,26 +69,14 @@ pub(crate) const SYSCTL: Object = Object { name: "IpvsSysctl", planned: &[], key
     Key::new("value", Kind::Integer, "Its value").required(),
 ] };
 
-pub(crate) const CONNECTIONS: Keywords<Connections> = Keywords {
-    noun: "connection policy",
-    all: &Connections::ALL,
-    name: Connections::name,
-    planned: &[],
-};
+pub(crate) const CONNECTIONS: Keywords<Connections> =
+    Keywords { noun: "connection policy", all: &Connections::ALL, name: Connections::name };
 
-const IP_FORWARD: Keywords<IpForward> = Keywords {
-    noun: "forwarding scope",
-    all: &IpForward::ALL,
-    name: IpForward::name,
-    planned: &[],
-};
+const IP_FORWARD: Keywords<IpForward> =
+    Keywords { noun: "forwarding scope", all: &IpForward::ALL, name: IpForward::name };
 
-pub(crate) const PROFILE: Keywords<SysctlProfile> = Keywords {
-    noun: "sysctl profile",
-    all: &SysctlProfile::ALL,
-    name: SysctlProfile::name,
-    planned: &[],
-};
+pub(crate) const PROFILE: Keywords<SysctlProfile> =
+    Keywords { noun: "sysctl profile", all: &SysctlProfile::ALL, name: SysctlProfile::name };
 
 /// Valid IPVS timeouts, in whole seconds. The maximum is ipvsadm's.
 pub const IPVS_TIMEOUT: RangeInclusive<Duration> =

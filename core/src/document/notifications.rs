@@ -55,14 +55,10 @@ pub(crate) const WEBHOOK: Object = Object { name: "Webhook", planned: &[], keys:
 ] };
 
 pub(crate) const TLS: Keywords<MailTls> =
-    Keywords { noun: "TLS mode", all: &MailTls::ALL, name: MailTls::name, planned: &[] };
+    Keywords { noun: "TLS mode", all: &MailTls::ALL, name: MailTls::name };
 
-pub(crate) const FORMATS: Keywords<WebhookFormat> = Keywords {
-    noun: "webhook format",
-    all: &WebhookFormat::ALL,
-    name: WebhookFormat::name,
-    planned: &[],
-};
+pub(crate) const FORMATS: Keywords<WebhookFormat> =
+    Keywords { noun: "webhook format", all: &WebhookFormat::ALL, name: WebhookFormat::name };
 
 const SMTP_TIMEOUT: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(300);
 

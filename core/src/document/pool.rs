@@ -52,10 +52,10 @@ settings! {
 }
 
 pub(crate) const ON_FAILURE: Keywords<OnFailure> =
-    Keywords { noun: "failure action", all: &OnFailure::ALL, name: OnFailure::name, planned: &[] };
+    Keywords { noun: "failure action", all: &OnFailure::ALL, name: OnFailure::name };
 
 pub(crate) const NEW_SERVERS: Keywords<NewServers> =
-    Keywords { noun: "state", all: &NewServers::ALL, name: NewServers::name, planned: &[] };
+    Keywords { noun: "state", all: &NewServers::ALL, name: NewServers::name };
 
 /// Valid slow start durations. The minimum leaves time to commit each of the ten weight increases through Raft.
 const SLOW_START: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3600);

@@ -32,7 +32,7 @@ settings! {
 enum_fields!(Unserved: UNSERVED);
 
 const UNSERVED: Keywords<Unserved> =
-    Keywords { noun: "policy", all: &Unserved::ALL, name: Unserved::name, planned: &[] };
+    Keywords { noun: "policy", all: &Unserved::ALL, name: Unserved::name };
 
 const WARM_UP: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3600);
 

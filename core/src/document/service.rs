@@ -73,14 +73,10 @@ settings! {
 }
 
 pub(crate) const SCHEDULER: Keywords<Scheduler> =
-    Keywords { noun: "scheduler", all: &Scheduler::ALL, name: Scheduler::name, planned: &[] };
+    Keywords { noun: "scheduler", all: &Scheduler::ALL, name: Scheduler::name };
 
-pub(crate) const FLAG: Keywords<SchedulerFlag> = Keywords {
-    noun: "scheduler flag",
-    all: &SchedulerFlag::ALL,
-    name: SchedulerFlag::name,
-    planned: &[],
-};
+pub(crate) const FLAG: Keywords<SchedulerFlag> =
+    Keywords { noun: "scheduler flag", all: &SchedulerFlag::ALL, name: SchedulerFlag::name };
 
 /// Reads a service. The fleet's IPVS settings and the kind of its VIP group decide its default scheduler.
 pub(super) fn read(

@@ -91,7 +91,7 @@ settings! {
 }
 
 pub(crate) const ATTACH: Keywords<Attach> =
-    Keywords { noun: "attach mode", all: &Attach::ALL, name: Attach::name, planned: &[] };
+    Keywords { noun: "attach mode", all: &Attach::ALL, name: Attach::name };
 
 /// Maximum number of addresses in a VIP group, advertised or not.
 pub const MAX_GROUP_ADDRESSES: usize = 255;

@@ -58,17 +58,13 @@ pub(crate) const AUTH: Object = Object { name: "Auth", planned: &["hmac"], keys:
 ] };
 
 pub(crate) const CHECKSUM: Keywords<Checksum> =
-    Keywords { noun: "checksum", all: &Checksum::ALL, name: Checksum::name, planned: &[] };
+    Keywords { noun: "checksum", all: &Checksum::ALL, name: Checksum::name };
 
 pub(crate) const COEXIST: Keywords<Coexist> =
-    Keywords { noun: "coexist policy", all: &Coexist::ALL, name: Coexist::name, planned: &[] };
+    Keywords { noun: "coexist policy", all: &Coexist::ALL, name: Coexist::name };
 
-pub(crate) const PEERS: Keywords<&'static str> = Keywords {
-    noun: "VRRP peer mode",
-    all: &Peers::WORDS,
-    name: std::convert::identity,
-    planned: &[],
-};
+pub(crate) const PEERS: Keywords<&'static str> =
+    Keywords { noun: "VRRP peer mode", all: &Peers::WORDS, name: std::convert::identity };
 
 /// Valid virtual router IDs (RFC 9568 §5.2.3).
 pub(super) const VRID: RangeInclusive<u64> = 1..=255;

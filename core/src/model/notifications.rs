@@ -115,15 +115,6 @@ pub struct Webhook {
     pub format: WebhookFormat,
 }
 
-impl Webhook {
-    /// Creates a webhook with default settings.
-    #[must_use]
-    pub fn new(url: WebhookUrl) -> Self {
-        let (tls, format) = (TlsFiles::default(), WebhookFormat::default());
-        Self { url, token_file: None, verify: true, tls, format }
-    }
-}
-
 /// The format of a webhook's request body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum WebhookFormat {

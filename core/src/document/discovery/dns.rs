@@ -29,7 +29,7 @@ settings! {
 }
 
 pub(crate) const DNS_RECORD: Keywords<DnsRecord> =
-    Keywords { noun: "DNS record type", all: &DnsRecord::ALL, name: DnsRecord::name, planned: &[] };
+    Keywords { noun: "DNS record type", all: &DnsRecord::ALL, name: DnsRecord::name };
 
 /// Valid lengths of a DNS name in bytes, as text without the trailing dot (RFC 1035 §2.3.4).
 pub(crate) const DNS_NAME: RangeInclusive<usize> = 1..=253;

@@ -137,8 +137,6 @@ pub(crate) struct Keywords<T: 'static> {
     pub(crate) noun: &'static str,
     pub(crate) all: &'static [T],
     pub(crate) name: fn(T) -> &'static str,
-    /// Keywords that are rejected by name because they are not implemented yet.
-    pub(crate) planned: &'static [&'static str],
 }
 
 impl<T: Copy + Sync + std::fmt::Debug> Enumeration for Keywords<T> {
@@ -175,22 +173,13 @@ pub(crate) fn read_keyword<T: Copy>(
     faults: &mut Faults,
     keywords: &'static Keywords<T>,
 ) -> Option<T> {
-    let names = || keywords.all.iter().map(|&word| (keywords.name)(word));
     let Value::Text(input) = at.value else {
         report_wrong_type(&at, &format!("a {}", keywords.noun), faults);
         return None;
     };
     let found = keywords.all.iter().copied().find(|&word| (keywords.name)(word) == input);
-    if found.is_none() && keywords.planned.contains(&input.as_str()) {
-        let key = at.path.rsplit('.').next().unwrap_or_default();
-        let supported: Vec<_> = names().map(|name| format!("`{name}`")).collect();
-        faults.hint(
-            &at.path,
-            format!("{key} `{input}` is not supported yet"),
-            format!("use {}", supported.join(" or ")),
-        );
-    } else if found.is_none() {
-        let all: Vec<_> = names().collect();
+    if found.is_none() {
+        let all = keywords.all.iter().copied().map(keywords.name).collect::<Vec<_>>();
         faults.hint(
             &at.path,
             format!("invalid {} {input:?}", keywords.noun),

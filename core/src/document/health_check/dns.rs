@@ -4,12 +4,8 @@ use crate::document::discovery::validate_dns_name;
 use crate::document::grammar::{Difference, Findings, Keywords, Map, string};
 use crate::model::{Lookup, RecordType};
 
-pub(crate) const RECORD: Keywords<RecordType> = Keywords {
-    noun: "DNS record type",
-    all: &RecordType::ALL,
-    name: RecordType::name,
-    planned: &[],
-};
+pub(crate) const RECORD: Keywords<RecordType> =
+    Keywords { noun: "DNS record type", all: &RecordType::ALL, name: RecordType::name };
 
 pub(super) fn read(map: &mut Map<'_, '_>, default: Lookup) -> Lookup {
     Lookup {

@@ -9,7 +9,7 @@ use crate::document::grammar::{
 use crate::model::{HttpCheck, Method, Statuses};
 
 pub(crate) const METHOD: Keywords<Method> =
-    Keywords { noun: "method", all: &Method::ALL, name: Method::name, planned: &[] };
+    Keywords { noun: "method", all: &Method::ALL, name: Method::name };
 
 const STATUS_CODES: RangeInclusive<u16> = 100..=599;
 

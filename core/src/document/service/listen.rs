@@ -9,7 +9,7 @@ use crate::document::grammar::{
 use crate::model::{Listen, Marking, PortRange, Protocol, Service};
 
 pub(crate) const PROTOCOL: Keywords<Protocol> =
-    Keywords { noun: "protocol", all: &Protocol::ALL, name: Protocol::name, planned: &[] };
+    Keywords { noun: "protocol", all: &Protocol::ALL, name: Protocol::name };
 
 /// Valid numbers of port ranges in a firewall mark service.
 pub(crate) const MARKED_PORTS: RangeInclusive<usize> = 1..=64;

@@ -10,7 +10,7 @@ use crate::document::grammar::{
 use crate::model::{Engine, Listen, Persistence, Protocol, Service, text};
 
 pub(crate) const ENGINE: Keywords<Engine> =
-    Keywords { noun: "persistence engine", all: &Engine::ALL, name: Engine::name, planned: &[] };
+    Keywords { noun: "persistence engine", all: &Engine::ALL, name: Engine::name };
 
 /// Valid persistence timeouts, in whole seconds. The maximum is ipvsadm's (`MAX_TIMEOUT`, 31 days).
 pub(crate) const PERSISTENCE: RangeInclusive<Duration> =
