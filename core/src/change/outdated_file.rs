@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::preview::summarize;
 use crate::document::{self, Value};
 use crate::model::Document;
+use crate::model::text::summarize;
 use crate::state::State;
 
 /// The keys that identify an entry of a list: an object's name, or a real server's address and port.

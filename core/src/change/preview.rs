@@ -23,7 +23,6 @@ pub use simulation::{SimulatedSet, simulate_failures};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-pub(crate) use client_effects::summarize;
 pub use client_effects::{Impact, LiveDirectors, client_effects, tried_client_effects};
 pub use keys::key_impact;
 pub use services::services_left_without_servers;

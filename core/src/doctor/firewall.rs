@@ -15,10 +15,9 @@ use super::finding::{Check, Finding, Severity};
 use super::ruleset::Fate;
 use super::service_packets::{PacketRoutes, ServicePackets, nat_servers};
 use crate::health::data_path::{Diagnosis, Hop, Listener};
+use crate::model::text::summarize;
 use crate::model::{Document, Forwarding, Service, VipIndex};
 
-/// Maximum number of services that a finding names.
-const MAX_NAMED: usize = 5;
 const TRANSLATION_REMEDY: &str = "run the container with `--network host`, or limit the rule to another address; \
      `iptables-save -t nat` or `nft list ruleset` shows it";
 const TRACKING_REMEDY: &str =
@@ -127,7 +126,7 @@ fn report_translations(
     }
     services.dedup();
     if !services.is_empty() {
-        let problem = describe(&format_names(&services));
+        let problem = describe(&summarize(&services));
         report.findings.push(Finding::fault(Check::Firewall, &problem, TRANSLATION_REMEDY));
         report.certain_drops.push(problem);
     }
@@ -173,14 +172,6 @@ fn input_problems<'a>(
     affected
 }
 
-fn format_names(services: &[&str]) -> String {
-    let mut names = services[..services.len().min(MAX_NAMED)].join(", ");
-    if services.len() > MAX_NAMED {
-        names += &format!(" and {} more", services.len() - MAX_NAMED);
-    }
-    names
-}
-
 impl ReplyProblem {
     /// Returns the listener's problem, and a real server that has it.
     fn find(
@@ -201,8 +192,7 @@ impl ReplyProblem {
     }
 
     fn to_finding(self, services: &[&str], server: IpAddr) -> Finding {
-        let replies =
-            format!("NAT replies for {}, such as those of {server}", format_names(services));
+        let replies = format!("NAT replies for {}, such as those of {server}", summarize(services));
         let dropped = format!("the firewall's FORWARD chain drops {replies}");
         let undecided = format!("cannot tell whether the firewall forwards {replies}");
         match self {
@@ -233,7 +223,7 @@ impl ReplyProblem {
 
 impl Problem {
     fn to_finding(self, services: &[&str], ipvs_conntrack: bool) -> Finding {
-        let names = format_names(services);
+        let names = summarize(services);
         let (cause, remedy) = match self {
             Self::DropsInvalid => (
                 "drops packets that connection tracking considers invalid",

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::draft::SILENT_UDP_TIMEOUT;
 use super::failover_sets;
 use super::service::loopback;
+use crate::model::text::summarize;
 use crate::model::{
     Attach, Connections, Discovery, Document, Failback, Forwarding, NoQuorum, Pool, PoolSource,
     Registry, Scheduler, Service, text,
@@ -47,7 +48,7 @@ fn address_family_warnings(document: &Document) -> impl Iterator<Item = String> 
     })
 }
 
-/// Maximum number of similar warnings or names to list before summarizing the rest.
+/// Maximum number of similar warnings to list before summarizing the rest.
 const MAX_LISTED: usize = 5;
 
 /// Returns the first [`MAX_LISTED`] warnings, followed by a count of the rest.
@@ -58,15 +59,6 @@ pub(super) fn truncate_warnings(mut lines: impl Iterator<Item = String>) -> Vec<
         more => listed.push(format!("and {more} more similar warnings")),
     }
     listed
-}
-
-/// Joins the first [`MAX_LISTED`] names, followed by a count of the rest.
-pub(super) fn summarize_names(names: &[&str]) -> String {
-    let listed = names.iter().take(MAX_LISTED).copied().collect::<Vec<_>>().join(", ");
-    match names.len().saturating_sub(MAX_LISTED) {
-        0 => listed,
-        more => format!("{listed} and {more} more"),
-    }
 }
 
 /// Returns the warning and the remedy for a fleet of two voters in which `strict` is in force.
@@ -133,7 +125,7 @@ fn no_quorum_warnings(document: &Document) -> Vec<String> {
     if !without_arbiters.is_empty() {
         lines.push(format!(
             "vips[].arbiters: {} has no arbiters, so a director without a quorum probes its default gateway, or relies on link state if it has no gateway",
-            summarize_names(&without_arbiters)
+            summarize(&without_arbiters)
         ));
     }
     lines
@@ -158,7 +150,7 @@ fn addressless_group_warning(document: &Document) -> Option<String> {
     (!groups.is_empty() && matches!(policy, NoQuorum::VrrpFallback | NoQuorum::Auto)).then(|| format!(
         "vips[].addresses: {} has no address to probe, so under `no_quorum: {}` a split runs MASTER twice, \
              once on each side; `strict` with three voters prevents that",
-        summarize_names(&groups), policy.name()
+        summarize(&groups), policy.name()
     ))
 }
 
@@ -170,7 +162,7 @@ fn unprobed_group_warning(document: &Document) -> Option<String> {
         format!(
             "vips[].probe: {} is not probed, so under `no_quorum: {}` lost adverts can give it two holders, as with \
              keepalived; make sure that the network delivers the adverts",
-            summarize_names(&groups),
+            summarize(&groups),
             policy.name()
         )
     })
@@ -188,7 +180,7 @@ pub fn lint(document: &Document) -> Vec<String> {
     lines.extend((!unused.is_empty()).then(|| format!(
         "vips[].attach: no service uses {}; with `responder`, a standby that connects to the VIP reaches \
          itself; for a daemon on the directors, write `attach: address`, or run `lvsctl vip set NAME attach=`",
-        summarize_names(&unused)
+        summarize(&unused)
     )));
     lines
 }
@@ -205,14 +197,14 @@ fn source_nat_warnings(document: &Document) -> Vec<String> {
     let mut lines = vec![format!(
         "services[].source_nat: the real servers of {} do not see the clients' addresses, and open connections do \
          not survive a failover",
-        summarize_names(&translated)
+        summarize(&translated)
     )];
     let one_way = names(|it| it.forwarding != Forwarding::Nat && !it.is_udp());
     if !one_way.is_empty() {
         lines.push(format!(
             "services[].source_nat: directors now track all IPVS connections, so a firewall that accepts only \
              `ct state new` blocks {}; it must accept `ct state untracked` too",
-            summarize_names(&one_way)
+            summarize(&one_way)
         ));
     }
     lines
@@ -384,7 +376,7 @@ fn connection_loss_warnings(document: &Document) -> Vec<String> {
     Vec::from_iter((!lost.is_empty()).then(|| {
         format!(
             "fleet.ipvs.connections: open connections of {} will not survive a failover; {remedy}",
-            summarize_names(&lost)
+            summarize(&lost)
         )
     }))
 }

@@ -1,5 +1,6 @@
-//! Parsing and formatting of durations, names and timestamps.
+//! Parsing and formatting of durations, names, lists and timestamps.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use jiff::civil::date;
@@ -21,6 +22,27 @@ pub fn duration(value: Duration) -> String {
         .find(|&(_, unit_ms)| millis.is_multiple_of(u128::from(unit_ms)))
         .expect("every whole number divides by one");
     format!("{}{unit}", millis / u128::from(unit_ms))
+}
+
+/// Maximum number of names or addresses that one line lists.
+const MAX_LISTED: usize = 5;
+
+/// Lists the first few items, and counts the others.
+pub(crate) fn summarize(items: impl IntoIterator<Item = impl Display>) -> String {
+    summarize_after(MAX_LISTED, items)
+}
+
+/// Lists the first `limit` items, and counts the others.
+pub(crate) fn summarize_after(
+    limit: usize,
+    items: impl IntoIterator<Item = impl Display>,
+) -> String {
+    let mut items = items.into_iter();
+    let listed: Vec<String> = items.by_ref().take(limit).map(|it| it.to_string()).collect();
+    match items.count() {
+        0 => listed.join(", "),
+        more => format!("{} and {more} more", listed.join(", ")),
+    }
 }
 
 /// Maximum length in bytes of a message that may quote input.

@@ -338,18 +338,9 @@ fn format_events(events: &[&Event]) -> String {
         let _ = match servers.as_slice() {
             [] | [_] => writeln!(text, "{} {event}", time.trim_end_matches('Z')),
             _ => {
-                let summary = event.describe(&real_server_count_text(servers.len()), "are");
-                let server_list = servers
-                    .iter()
-                    .take(MAX_SERVERS_PER_LINE)
-                    .copied()
-                    .collect::<Vec<_>>()
-                    .join(", ");
-                let rest = match servers.len().saturating_sub(MAX_SERVERS_PER_LINE) {
-                    0 => String::new(),
-                    rest => format!(" and {rest} more"),
-                };
-                writeln!(text, "{} {summary}\n  {server_list}{rest}", time.trim_end_matches('Z'))
+                let summary = event.describe(&format!("{} real servers", servers.len()), "are");
+                let server_list = text::summarize_after(MAX_SERVERS_PER_LINE, &servers);
+                writeln!(text, "{} {summary}\n  {server_list}", time.trim_end_matches('Z'))
             }
         };
     }
@@ -371,10 +362,6 @@ fn strip_server_address<'a>(reason: &'a str, real_server: &str) -> &'a str {
     let Some((_, rest)) = reason.split_once(&address) else { return reason };
     // Skip the port.
     rest.split_once(' ').map_or(reason, |(_, rest)| rest)
-}
-
-fn real_server_count_text(count: usize) -> String {
-    format!("{count} real servers")
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! Predicts what clients will notice of a change: outages, gaps, and effects that cannot be foreseen.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 use std::net::IpAddr;
 
 use super::successions::{Succession, successions};
@@ -11,9 +10,6 @@ use crate::document::changed_keys::{self, ChangedKeys};
 use crate::failover::director_ranking::Programs;
 use crate::model::{Document, NodeId, SetName, Vip};
 use crate::state::State;
-
-/// Maximum number of names or addresses that one line lists.
-const MAX_LISTED: usize = 5;
 
 /// What clients notice of a change, from the least to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -154,15 +150,6 @@ fn unpredictable_keys(
 
 pub(super) fn by_name<T>(objects: &[T], name: fn(&T) -> &String) -> BTreeMap<&String, &T> {
     objects.iter().map(|object| (name(object), object)).collect()
-}
-
-/// Lists the first few items, and counts the others.
-pub(crate) fn summarize(mut items: impl Iterator<Item = impl Display>) -> String {
-    let listed: Vec<String> = items.by_ref().take(MAX_LISTED).map(|it| it.to_string()).collect();
-    match items.count() {
-        0 => listed.join(", "),
-        more => format!("{} and {more} more", listed.join(", ")),
-    }
 }
 
 /// Returns one effect for each reason. It names a map that is added or removed, but not that map's keys.

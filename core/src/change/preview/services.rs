@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use super::client_effects::{ClientEffect, Impact, LiveDirectors, by_name, summarize};
+use super::client_effects::{ClientEffect, Impact, LiveDirectors, by_name};
 use super::direct_routing::{NewServers, new_servers};
 use super::successions::Succession;
 use super::trying::PathFinding;
@@ -12,6 +12,7 @@ use super::{Findings, ProjectedState};
 use crate::health::service_health::{Facts, Reason, Verdict};
 use crate::kernel_target::{ServiceView, explain};
 use crate::model::PoolIndex;
+use crate::model::text::summarize;
 use crate::model::{Document, Listen, PortRange, Protocol, Service, Vip};
 use crate::state::State;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::client_effects::summarize;
 use crate::doctor::{Check, Finding};
 use crate::fleet::membership::voters;
+use crate::model::text::summarize;
 use crate::model::{Document, Member, Vip};
 use crate::state::State;
 

@@ -21,10 +21,10 @@ pub use assignments::Assignment;
 pub(super) use findings::PathFinding;
 pub use findings::{Findings, TryResults};
 
-use super::client_effects::summarize;
 use super::direct_routing::{NewServer, NewServers, new_servers, source_changes};
 use crate::health::data_path::listeners;
 use crate::health::probes::{ForwardingPath, PoolQueries, Query, agent_addresses};
+use crate::model::text::summarize;
 use crate::model::{
     Check, CheckKind, Document, Forwarding, HeaderValue, Pool, Through, VipRoute, VipRule,
 };

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::held_groups;
-use crate::document::warnings::{summarize_names, truncate_warnings};
+use crate::document::warnings::truncate_warnings;
 use crate::model::PoolIndex;
+use crate::model::text::summarize;
 use crate::model::{Document, Failback, Forwarding, Listen, PoolSource, Service, SetName, Vip};
 
 pub(in crate::document) fn warnings(document: &Document) -> Vec<String> {
@@ -81,7 +82,7 @@ fn no_failback_warning(document: &Document) -> Option<String> {
 fn service_names(document: &Document, predicate: impl Fn(&Service) -> bool) -> Option<String> {
     let services = document.services.iter().filter(|it| predicate(it));
     let names: Vec<&str> = services.map(|it| it.name.as_str()).collect();
-    (!names.is_empty()).then(|| summarize_names(&names))
+    (!names.is_empty()).then(|| summarize(&names))
 }
 
 /// Warns about NAT services whose replies follow the real servers' own routes.

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use super::{Assignment, PathPlan, PoolPlan, Syn, TryPlan};
-use crate::change::preview::client_effects::summarize;
 use crate::change::preview::direct_routing::NewServer;
 use crate::command::{Command, HealthChange};
 use crate::health::Unhealthy;
+use crate::model::text::summarize;
 use crate::state::State;
 
 /// One director's results. A probe that was not sent, or that the time limit cut short, has no entry.
