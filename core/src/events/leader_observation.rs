@@ -121,33 +121,30 @@ pub enum MonitoredComponent {
 impl MonitoredComponent {
     /// Returns the failure event if `failure` is set, or else the recovery event.
     pub(crate) fn into_event(self, failure: Option<String>) -> Event {
-        let (kinds, pool, target) = match self {
+        let event = |failed: Kind, recovered: Kind| match failure {
+            Some(reason) => Event { reason, ..Event::new(failed) },
+            None => Event::new(recovered),
+        };
+        match self {
             Self::Path(service) => {
-                let kind = if failure.is_some() { Kind::PathFailed } else { Kind::PathRecovered };
-                return Event { service, reason: failure.unwrap_or_default(), ..Event::new(kind) };
+                Event { service, ..event(Kind::PathFailed, Kind::PathRecovered) }
             }
             Self::Tracked(node) => {
-                let kind =
-                    if failure.is_some() { Kind::TrackingFailed } else { Kind::TrackingRecovered };
-                return Event { node, reason: failure.unwrap_or_default(), ..Event::new(kind) };
+                Event { node, ..event(Kind::TrackingFailed, Kind::TrackingRecovered) }
             }
             Self::Replica(node) => {
-                let kind =
-                    if failure.is_some() { Kind::StateDiverged } else { Kind::StateRepaired };
-                return Event { node, reason: failure.unwrap_or_default(), ..Event::new(kind) };
+                Event { node, ..event(Kind::StateDiverged, Kind::StateRepaired) }
             }
-            Self::Source(pool) => ([Kind::SourceFailed, Kind::SourceBack], pool, String::new()),
-            Self::Registry(registry) => {
-                ([Kind::PublishingFailed, Kind::PublishingBack], String::new(), registry)
+            Self::Source(pool) => Event { pool, ..event(Kind::SourceFailed, Kind::SourceBack) },
+            Self::Registry(target) => {
+                Event { target, ..event(Kind::PublishingFailed, Kind::PublishingBack) }
             }
-            Self::Addresses(group) => {
-                ([Kind::AddressConflict, Kind::AddressConflictEnded], String::new(), group)
+            Self::Addresses(target) => {
+                Event { target, ..event(Kind::AddressConflict, Kind::AddressConflictEnded) }
             }
-            Self::Target(name) => {
-                ([Kind::NotificationFailed, Kind::NotificationBack], String::new(), name)
+            Self::Target(target) => {
+                Event { target, ..event(Kind::NotificationFailed, Kind::NotificationBack) }
             }
-        };
-        let kind = kinds[usize::from(failure.is_none())];
-        Event { pool, target, reason: failure.unwrap_or_default(), ..Event::new(kind) }
+        }
     }
 }

@@ -80,21 +80,14 @@ impl NodeMonitor {
     /// in facts about the VIPs.
     #[must_use]
     pub fn derive_facts(&mut self, sample: &ClusterSample<'_>) -> Vec<Fact> {
-        match sample.leads {
-            Leadership::Own => {}
-            other @ (Leadership::Other | Leadership::Nobody) => {
-                self.unresponsive_since.clear();
-                self.started_nodes = None;
-                self.no_holder_since = None;
-                self.unheld_sets.clear();
-                self.leaderless_since = match other {
-                    Leadership::Nobody => {
-                        self.leaderless_since.or(Some((sample.now, sample.unix_ms)))
-                    }
-                    Leadership::Other | Leadership::Own => None,
-                };
-                return Vec::new();
-            }
+        if sample.leads != Leadership::Own {
+            self.unresponsive_since.clear();
+            self.started_nodes = None;
+            self.no_holder_since = None;
+            self.unheld_sets.clear();
+            let since = self.leaderless_since.unwrap_or((sample.now, sample.unix_ms));
+            self.leaderless_since = (sample.leads == Leadership::Nobody).then_some(since);
+            return Vec::new();
         }
         let mut facts = Vec::new();
         if let Some((since, since_ms)) = self.leaderless_since.take() {

@@ -70,94 +70,63 @@ fn subject_items(
     let (mut pools, mut other_headlines) = (BTreeSet::new(), BTreeSet::new());
     let mut holders = BTreeMap::new();
     let mut routes = BTreeMap::new();
+    let mut add_headline = |headline: String| _ = other_headlines.insert(headline);
     for event in events {
-        let server = [event.pool.as_str(), &event.real_server, &event.node];
+        let Event { node, pool, real_server, service, target, .. } = event;
+        let server = [pool.as_str(), real_server, node];
         match event.kind {
             Kind::VipsMoved | Kind::VipsLost => _ = holders.insert(event.holder_set(), *event),
             Kind::RealServerDown => _ = servers.insert(server, false),
             Kind::RealServerUp => _ = servers.insert(server, true),
             Kind::RealServerSuspect | Kind::RealServerCleared => {}
-            Kind::NodeLost => _ = nodes.insert(&event.node, false),
-            Kind::NodeBack => _ = nodes.insert(&event.node, true),
+            Kind::NodeLost => _ = nodes.insert(node, false),
+            Kind::NodeBack => _ = nodes.insert(node, true),
             Kind::NodeReplaced => {
-                nodes.remove(event.node.as_str());
-                other_headlines.insert(format!("{} was replaced", event.node));
+                nodes.remove(node.as_str());
+                add_headline(format!("{node} was replaced"));
             }
-            Kind::PoolShort | Kind::PoolBack => _ = pools.insert(event.pool.as_str()),
-            Kind::Drained => _ = other_headlines.insert(format!("{} drained", event.real_server)),
-            Kind::Undrained => {
-                _ = other_headlines.insert(format!("{} back in service", event.real_server));
-            }
-            Kind::DirectorDrained => _ = other_headlines.insert(format!("{} drained", event.node)),
-            Kind::DirectorUndrained => {
-                other_headlines.insert(format!("{} back in service", event.node));
-            }
+            Kind::PoolShort | Kind::PoolBack => _ = pools.insert(pool.as_str()),
+            Kind::Drained => add_headline(format!("{real_server} drained")),
+            Kind::Undrained => add_headline(format!("{real_server} back in service")),
+            Kind::DirectorDrained => add_headline(format!("{node} drained")),
+            Kind::DirectorUndrained => add_headline(format!("{node} back in service")),
             Kind::TrialVipMoved => {
-                let server = if event.node.is_empty() { "NOBODY" } else { &event.node };
-                other_headlines.insert(format!("{server} serves VIPs on trial"));
+                let server = if node.is_empty() { "NOBODY" } else { node };
+                add_headline(format!("{server} serves VIPs on trial"));
             }
-            Kind::DriftRepaired => {
-                _ = other_headlines.insert(format!("drift reverted on {}", event.node));
-            }
-            Kind::CertificateEnds => {
-                _ = other_headlines.insert(format!("certificate expiring on {}", event.node));
-            }
-            Kind::Pending => _ = other_headlines.insert("a change awaits confirmation".to_owned()),
-            Kind::Confirmed => _ = other_headlines.insert("a change confirmed".to_owned()),
-            Kind::TakenBack => _ = other_headlines.insert("a change was ROLLED BACK".to_owned()),
-            Kind::NoQuorum => _ = other_headlines.insert("quorum was lost".to_owned()),
-            Kind::SourceFailed => {
-                _ = other_headlines.insert(format!("discovery for {} is failing", event.pool));
-            }
-            Kind::SourceBack => {
-                _ = other_headlines.insert(format!("discovery for {} recovered", event.pool));
-            }
-            Kind::PublishingFailed => {
-                _ = other_headlines.insert("publishing is failing".to_owned());
-            }
-            Kind::PublishingBack => _ = other_headlines.insert("publishing recovered".to_owned()),
-            Kind::NotificationFailed => {
-                _ = other_headlines.insert("notifications are failing".to_owned());
-            }
-            Kind::NotificationBack => {
-                _ = other_headlines.insert("notifications recovered".to_owned());
-            }
-            Kind::RouteReady => _ = routes.insert((&event.node, &event.target), "is ready"),
-            Kind::RouteSpare => _ = routes.insert((&event.node, &event.target), "is spare"),
-            Kind::RouteWithdrawn => _ = routes.insert((&event.node, &event.target), "is withdrawn"),
-            Kind::StateDiverged => {
-                _ = other_headlines.insert(format!("{} has DIVERGED", event.node));
-            }
-            Kind::AddressConflict => {
-                other_headlines.insert(format!("address CONFLICT in {}", event.target));
-            }
+            Kind::DriftRepaired => add_headline(format!("drift reverted on {node}")),
+            Kind::CertificateEnds => add_headline(format!("certificate expiring on {node}")),
+            Kind::Pending => add_headline("a change awaits confirmation".to_owned()),
+            Kind::Confirmed => add_headline("a change confirmed".to_owned()),
+            Kind::TakenBack => add_headline("a change was ROLLED BACK".to_owned()),
+            Kind::NoQuorum => add_headline("quorum was lost".to_owned()),
+            Kind::SourceFailed => add_headline(format!("discovery for {pool} is failing")),
+            Kind::SourceBack => add_headline(format!("discovery for {pool} recovered")),
+            Kind::PublishingFailed => add_headline("publishing is failing".to_owned()),
+            Kind::PublishingBack => add_headline("publishing recovered".to_owned()),
+            Kind::NotificationFailed => add_headline("notifications are failing".to_owned()),
+            Kind::NotificationBack => add_headline("notifications recovered".to_owned()),
+            Kind::RouteReady => _ = routes.insert((node, target), "is ready"),
+            Kind::RouteSpare => _ = routes.insert((node, target), "is spare"),
+            Kind::RouteWithdrawn => _ = routes.insert((node, target), "is withdrawn"),
+            Kind::StateDiverged => add_headline(format!("{node} has DIVERGED")),
+            Kind::AddressConflict => add_headline(format!("address CONFLICT in {target}")),
             Kind::AddressConflictEnded => {
-                other_headlines.insert(format!("the conflict in {} has ended", event.target));
+                add_headline(format!("the conflict in {target} has ended"));
             }
-            Kind::PathFailed => {
-                _ = other_headlines.insert(format!("the data path of {} FAILS", event.service));
-            }
+            Kind::PathFailed => add_headline(format!("the data path of {service} FAILS")),
             Kind::PathRecovered => {
-                _ = other_headlines
-                    .insert(format!("the data path of {} has recovered", event.service));
+                add_headline(format!("the data path of {service} has recovered"));
             }
-            Kind::TrackingFailed => {
-                _ = other_headlines.insert(format!("tracking FAILS on {}", event.node));
-            }
-            Kind::TrackingRecovered => {
-                other_headlines.insert(format!("tracking passes on {}", event.node));
-            }
-            Kind::StateRepaired => {
-                _ = other_headlines.insert(format!("{} was repaired", event.node));
-            }
-            Kind::LocalChangeDropped => {
-                _ = other_headlines.insert("a local change was dropped".to_owned());
-            }
+            Kind::TrackingFailed => add_headline(format!("tracking FAILS on {node}")),
+            Kind::TrackingRecovered => add_headline(format!("tracking passes on {node}")),
+            Kind::StateRepaired => add_headline(format!("{node} was repaired")),
+            Kind::LocalChangeDropped => add_headline("a local change was dropped".to_owned()),
             Kind::DirectorsDisagree => {
-                other_headlines.insert("directors disagree on health check results".to_owned());
+                add_headline("directors disagree on health check results".to_owned());
             }
             Kind::DirectorsAgree => {
-                other_headlines.insert("directors agree on health check results again".to_owned());
+                add_headline("directors agree on health check results again".to_owned());
             }
         }
     }
