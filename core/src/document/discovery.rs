@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use super::grammar::limits::INTERVAL;
 use super::grammar::{
-    At, Faults, Findings, Map, Object, Value, boolean, duration, string, write_duration,
-    write_object,
+    At, Faults, Findings, Map, Object, Value, duration, write_duration, write_object,
 };
 use crate::document::grammar::keys;
+use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
 use crate::document::tls;
 use crate::model::{Discovery, DnsSource, FileSource, Guard, HttpSource, text};
@@ -43,23 +43,22 @@ pub(crate) const DISCOVERY: Object = Object { name: "Discovery", planned: &[], k
         wait").defaults_to(literal!("5m")),
 ] };
 
-#[rustfmt::skip]
-pub(crate) const FILE_SOURCE: Object = Object { name: "FileSource", planned: &[], keys: &[
-    Key::new("path", Kind::Text("absolute path"), "File on the directors that lists the real servers. The leader watches it").required(),
+settings! { FILE_SOURCE, FILE_SETTINGS: FileSource {}
+    Key::new("path", Kind::Text("absolute path"),
+        "File on the directors that lists the real servers. The leader watches it").required() => path;
     Key::new("interval", Kind::Duration(&INTERVAL), "Maximum time between reads of the file")
-        .defaults_to(literal!("5s")),
-] };
+        .defaults_to(literal!("5s")) => interval;
+}
 
-#[rustfmt::skip]
-pub(crate) const HTTP_SOURCE: Object = Object { name: "HttpSource", planned: &[], keys: &[
-    Key::new("url", Kind::Text("URL"), "The endpoint").required(),
-    keys::TOKEN_FILE,
-    keys::VERIFY,
-    keys::POLL_INTERVAL,
-    keys::CA_FILE,
-    keys::CERT_FILE,
-    keys::KEY_FILE,
-] };
+settings! { HTTP_SOURCE, HTTP_SETTINGS: HttpSource { tls, interval }
+    Key::new("url", Kind::Text("URL"), "The endpoint").required() => url;
+    keys::TOKEN_FILE => token_file;
+    keys::VERIFY => verify.write_if(|it| it.url.starts_with("https:"));
+    keys::POLL_INTERVAL;
+    keys::CA_FILE;
+    keys::CERT_FILE;
+    keys::KEY_FILE;
+}
 
 /// `discovery.push`, which has no keys.
 #[rustfmt::skip]
@@ -76,7 +75,8 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Option<(Discovery, Guard)
     let path = at.path.clone();
     let is_map = matches!(at.value, Value::Map(_));
     let mut map = Map::open(at, &DISCOVERY, faults);
-    let file = map.optional("file", read_file).map(Discovery::File);
+    let file =
+        map.optional("file", |at, faults| Discovery::File(FILE_SETTINGS.read_map(at, faults)));
     let dns = map.optional("dns", dns::read).map(Discovery::Dns);
     let http = map.optional("http", read_http).map(Discovery::Http);
     let consul = map.optional("consul", consul::read).map(Discovery::Consul);
@@ -103,28 +103,19 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Option<(Discovery, Guard)
     source.map(|source| (source, guard))
 }
 
-fn read_file(at: At<'_>, faults: &mut Faults) -> FileSource {
-    let mut map = Map::open(at, &FILE_SOURCE, faults);
-    FileSource {
-        path: map.required("path", string).unwrap_or_default(),
-        interval: map.optional("interval", duration).unwrap_or(DEFAULT_POLL_INTERVAL),
-    }
-}
-
 fn read_http(at: At<'_>, faults: &mut Faults) -> HttpSource {
     let mut map = Map::open(at, &HTTP_SOURCE, faults);
+    let bound_fields = HTTP_SETTINGS.read(&mut map);
     HttpSource {
-        url: map.required("url", string).unwrap_or_default(),
-        token_file: map.optional("token_file", string),
-        verify: map.optional("verify", boolean).unwrap_or(true),
         tls: tls::read(&mut map),
         interval: map.optional("interval", duration).unwrap_or(DEFAULT_POLL_INTERVAL),
+        ..bound_fields
     }
 }
 
 pub(super) fn write(discovery: &Discovery, guard: Guard) -> Value {
     let source = match discovery {
-        Discovery::File(file) => write_file(file),
+        Discovery::File(file) => FILE_SETTINGS.write(file, []),
         Discovery::Dns(dns) => dns::write(dns),
         Discovery::Http(http) => write_http(http),
         Discovery::Consul(consul) => consul::write(consul),
@@ -146,28 +137,9 @@ pub(super) fn write(discovery: &Discovery, guard: Guard) -> Value {
     write_object(&DISCOVERY, values)
 }
 
-fn write_file(file: &FileSource) -> Value {
-    write_object(
-        &FILE_SOURCE,
-        [Some(file.path.as_str().into()), Some(write_duration(file.interval))],
-    )
-}
-
 fn write_http(http: &HttpSource) -> Value {
     let [ca_file, cert_file, key_file] = tls::write(&http.tls);
-    let encrypted = http.url.starts_with("https:");
-    write_object(
-        &HTTP_SOURCE,
-        [
-            Some(http.url.as_str().into()),
-            http.token_file.as_deref().map(Into::into),
-            encrypted.then_some(Value::Bool(http.verify)),
-            Some(write_duration(http.interval)),
-            ca_file,
-            cert_file,
-            key_file,
-        ],
-    )
+    HTTP_SETTINGS.write(http, [Some(write_duration(http.interval)), ca_file, cert_file, key_file])
 }
 
 pub(super) fn validate(path: &str, discovery: &Discovery, guard: Guard, findings: &mut Findings) {

@@ -95,17 +95,13 @@ enum_fields!(Connections: CONNECTIONS, IpForward: IP_FORWARD);
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Ipvs {
     let mut map = Map::open(at, &IPVS, faults);
+    let timeouts = map.optional("timeouts", |at, faults| TIMEOUT_SETTINGS.read_map(at, faults));
     Ipvs {
-        timeouts: map.optional("timeouts", read_timeouts).unwrap_or_default(),
+        timeouts: timeouts.unwrap_or_default(),
         sync: map.optional("sync", read_sync),
         sysctls: map.optional("sysctls", read_sysctls).unwrap_or_default(),
         ..SETTINGS.read(&mut map)
     }
-}
-
-fn read_timeouts(at: At<'_>, faults: &mut Faults) -> Timeouts {
-    let mut map = Map::open(at, &TIMEOUTS, faults);
-    TIMEOUT_SETTINGS.read(&mut map)
 }
 
 fn read_sync(at: At<'_>, faults: &mut Faults) -> Sync {

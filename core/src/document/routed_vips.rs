@@ -73,8 +73,7 @@ pub(super) fn reject_holder_keys(group: &mut Map<'_, '_>) {
 }
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Routed {
-    let mut map = Map::open(at, &ROUTED, faults);
-    SETTINGS.read(&mut map)
+    SETTINGS.read_map(at, faults)
 }
 
 pub(super) fn write(routed: &Routed) -> Value {

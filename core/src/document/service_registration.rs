@@ -10,16 +10,15 @@ use super::discovery::{
     validate_file_path, validate_http_endpoint, validate_identifier,
 };
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Object, PLACEHOLDER_ADDRESS, Value, boolean, duration,
+    At, Difference, Faults, Findings, Map, Object, PLACEHOLDER_ADDRESS, Value, duration,
     format_list, string, write_duration, write_list, write_object,
 };
 use crate::document::grammar::keys;
+use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
 use crate::document::secrets::registry_name;
 use crate::document::tls;
-use crate::model::{
-    ConsulAgent, ConsulSource, DnsZone, Document, EtcdSource, Publication, Registry, text,
-};
+use crate::model::{ConsulAgent, DnsZone, Document, EtcdSource, Publication, Registry, text};
 
 #[rustfmt::skip]
 pub(crate) const PUBLICATION: Object = Object { name: "Publication", planned: &[], keys: &[
@@ -32,17 +31,16 @@ pub(crate) const PUBLICATION: Object = Object { name: "Publication", planned: &[
         .defaults_to(literal!("30s")),
 ] };
 
-#[rustfmt::skip]
-pub(crate) const CONSUL_AGENT: Object = Object { name: "ConsulAgent", planned: &[], keys: &[
+settings! { CONSUL_AGENT, CONSUL_SETTINGS: ConsulAgent { tls }
     Key::new("url", Kind::Text("URL"), "Consul's HTTP API, as the leader reaches it")
-        .defaults_to(literal!("http://127.0.0.1:8500")),
-    Key::new("tags", Kind::List(&Kind::Text("tag")), "Tags for each service").up_to(1000),
-    Key::new("token_file", Kind::SecretFile, "File containing a Consul ACL token with `service:write`"),
-    keys::VERIFY,
-    keys::CA_FILE,
-    keys::CERT_FILE,
-    keys::KEY_FILE,
-] };
+        .defaults_to(literal!("http://127.0.0.1:8500")) => url;
+    Key::new("tags", Kind::List(&Kind::Text("tag")), "Tags for each service").up_to(1000) => tags;
+    Key::new("token_file", Kind::SecretFile, "File containing a Consul ACL token with `service:write`") => token_file;
+    keys::VERIFY => verify.write_if(|it| it.url.starts_with("https:"));
+    keys::CA_FILE;
+    keys::CERT_FILE;
+    keys::KEY_FILE;
+}
 
 #[rustfmt::skip]
 pub(crate) const DNS_ZONE: Object = Object { name: "DnsZone", planned: &[], keys: &[
@@ -79,13 +77,8 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Publication {
 
 fn read_consul(at: At<'_>, faults: &mut Faults) -> ConsulAgent {
     let mut map = Map::open(at, &CONSUL_AGENT, faults);
-    ConsulAgent {
-        url: map.optional("url", string).unwrap_or_else(|| ConsulSource::URL.to_owned()),
-        tags: map.list("tags", string),
-        token_file: map.optional("token_file", string),
-        verify: map.optional("verify", boolean).unwrap_or(true),
-        tls: tls::read(&mut map),
-    }
+    let bound_fields = CONSUL_SETTINGS.read(&mut map);
+    ConsulAgent { tls: tls::read(&mut map), ..bound_fields }
 }
 
 fn read_dns(at: At<'_>, faults: &mut Faults) -> DnsZone {
@@ -100,21 +93,7 @@ fn read_dns(at: At<'_>, faults: &mut Faults) -> DnsZone {
 
 pub(super) fn write(publication: &Publication) -> Value {
     let registry = match &publication.registry {
-        Registry::Consul(agent) => {
-            let [ca_file, cert_file, key_file] = tls::write(&agent.tls);
-            write_object(
-                &CONSUL_AGENT,
-                [
-                    Some(agent.url.as_str().into()),
-                    Some(write_list(&agent.tags, |tag| tag.as_str().into())),
-                    agent.token_file.as_deref().map(Into::into),
-                    agent.url.starts_with("https:").then_some(Value::Bool(agent.verify)),
-                    ca_file,
-                    cert_file,
-                    key_file,
-                ],
-            )
-        }
+        Registry::Consul(agent) => CONSUL_SETTINGS.write(agent, tls::write(&agent.tls)),
         Registry::Dns(zone) => write_object(
             &DNS_ZONE,
             [

@@ -158,6 +158,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
             "set `attach: routed`, or remove the `routed` key",
         );
     }
+    let read_garp = |at: At<'_>, faults: &mut Faults| GARP_SETTINGS.read_map(at, faults);
     Vip {
         name,
         addresses,
@@ -191,11 +192,6 @@ fn read_address_with_prefix(at: At<'_>, faults: &mut Faults) -> IpNet {
         );
         address.into()
     })
-}
-
-fn read_garp(at: At<'_>, faults: &mut Faults) -> Garp {
-    let mut map = Map::open(at, &GARP, faults);
-    GARP_SETTINGS.read(&mut map)
 }
 
 pub(super) fn write(vip: &Vip) -> Value {

@@ -38,8 +38,7 @@ fn api_server_uses_https(kubernetes: &KubernetesSource) -> bool {
 }
 
 pub(super) fn write(kubernetes: &KubernetesSource) -> Value {
-    let [ca_file, cert_file, key_file] = tls::write(&kubernetes.tls);
-    SETTINGS.write(kubernetes, [ca_file, cert_file, key_file])
+    SETTINGS.write(kubernetes, tls::write(&kubernetes.tls))
 }
 
 pub(super) fn validate(path: &str, kubernetes: &KubernetesSource, findings: &mut Findings) {

@@ -104,6 +104,11 @@ impl<T> Setting<T> {
         self.set_field(model, self.key.default_value());
     }
 
+    fn diff(&self, prefix: &str, (old, new): (&T, &T), difference: &mut Difference) {
+        let name = format!("{prefix}{}", self.key.name);
+        difference.compare_field(&name, self.display_value(old), self.display_value(new));
+    }
+
     fn set_field(&self, model: &mut T, value: Option<Value>) {
         let field = (self.get_mut)(model);
         match value {
@@ -143,6 +148,11 @@ impl<T> Settings<T> {
             }
         }
         model
+    }
+
+    /// Reads a map whose keys are all bound.
+    pub(crate) fn read_map(&self, at: At<'_>, faults: &mut Faults) -> T {
+        self.read(&mut Map::open(at, self.object, faults))
     }
 
     /// Encodes the model as a map. `unbound` yields, in order, the values of keys that map to no single field.
@@ -188,11 +198,7 @@ impl<T> Settings<T> {
         difference: &mut Difference,
     ) {
         for setting in self.bound {
-            difference.compare_field(
-                &format!("{prefix}{}", setting.key.name),
-                setting.display_value(old),
-                setting.display_value(new),
-            );
+            setting.diff(prefix, (old, new), difference);
         }
     }
 
@@ -210,11 +216,7 @@ impl<T> Settings<T> {
                 .iter()
                 .find(|setting| setting.key.name == key)
                 .expect("the key is bound");
-            difference.compare_field(
-                &format!("{prefix}{key}"),
-                setting.display_value(old),
-                setting.display_value(new),
-            );
+            setting.diff(prefix, (old, new), difference);
         }
     }
 
@@ -226,7 +228,7 @@ impl<T> Settings<T> {
         difference: &mut Difference,
     ) {
         for setting in self.bound.iter().filter(|it| it.is_appended) {
-            self.diff_keys(prefix, setting.key.name, models, difference);
+            setting.diff(prefix, models, difference);
         }
     }
 }
