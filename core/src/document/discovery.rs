@@ -7,13 +7,13 @@ pub(super) mod etcd;
 mod kubernetes;
 mod nacos;
 
-use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::grammar::limits::INTERVAL;
 use super::grammar::{
-    At, Faults, Findings, Map, Object, Value, duration, write_duration, write_object,
+    At, Faults, Findings, Map, Object, Value, duration, optional_clause, write_duration,
+    write_object,
 };
 use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
@@ -192,15 +192,9 @@ pub(super) fn describe(source: &Discovery) -> String {
             format!("file {} every {}", file.path, text::duration(file.interval))
         }
         Discovery::Http(http) => {
-            let mut line = format!("http {}", http.url);
-            if let Some(file) = &http.token_file {
-                let _ = write!(line, " with the token in {file}");
-            }
-            line += &tls::describe(&http.tls);
-            if !http.verify {
-                line += " unverified";
-            }
-            line + &format!(" every {}", text::duration(http.interval))
+            let token = optional_clause("with the token in", http.token_file.as_deref());
+            let tls = tls::describe(&http.tls, http.verify);
+            format!("http {}{token}{tls} every {}", http.url, text::duration(http.interval))
         }
         Discovery::Dns(source) => dns::describe(source),
         Discovery::Consul(source) => consul::describe(source),

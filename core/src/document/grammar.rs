@@ -17,7 +17,9 @@ mod write;
 
 pub(super) use change_summary_line::REAL_SERVER_PREFIX;
 pub use change_summary_line::{Change, Detail, Effect};
-pub(super) use compare::{Difference, diff_named_objects, format_list};
+pub(super) use compare::{
+    Difference, diff_named_objects, format_list, list_clause, optional_clause,
+};
 pub(super) use default_values::{Literal, literal};
 pub use object_declarations::{Key, Kind, Object};
 pub use read::{At, Map, boolean, list, string};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::discovery::{validate_file_path, validate_http_endpoint};
 use super::grammar::{
     At, Difference, Faults, Findings, Keywords, Map, Object, Value, boolean, format_list, list,
-    string, write_list, write_object,
+    optional_clause, string, write_list, write_object,
 };
 use crate::document::grammar::keys;
 use crate::document::grammar::scalars::enum_fields;
@@ -331,10 +331,8 @@ pub(super) fn diff(old: &Notifications, new: &Notifications, difference: &mut Di
 
 /// Formats all fields of a webhook as one line.
 fn describe_webhook(hook: &Webhook) -> String {
-    let token = hook.token_file.as_ref();
-    let token = token.map_or_else(String::new, |file| format!(" with the token in {file}"));
-    let unverified = if hook.verify { "" } else { " unverified" };
-    let mut options = format!("{token}{}{unverified}", tls::describe(&hook.tls));
+    let token = optional_clause("with the token in", hook.token_file.as_deref());
+    let mut options = token + &tls::describe(&hook.tls, hook.verify);
     if hook.format != WebhookFormat::Json {
         options = format!("{options} for {}", hook.format.name());
     }

@@ -11,14 +11,14 @@ use super::discovery::{
 };
 use super::grammar::{
     At, Difference, Faults, Findings, Map, Object, PLACEHOLDER_ADDRESS, Value, duration,
-    format_list, string, write_duration, write_list, write_object,
+    list_clause, optional_clause, string, write_duration, write_list, write_object,
 };
 use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
 use crate::document::secrets::registry_name;
 use crate::document::tls;
-use crate::model::{ConsulAgent, DnsZone, Document, EtcdSource, Publication, Registry, text};
+use crate::model::{ConsulAgent, DnsZone, Document, Publication, Registry, text};
 
 #[rustfmt::skip]
 pub(crate) const PUBLICATION: Object = Object { name: "Publication", planned: &[], keys: &[
@@ -199,27 +199,15 @@ fn describe(publication: &Publication) -> String {
     let Publication { registry, services, ttl } = publication;
     let registry = match registry {
         Registry::Consul(ConsulAgent { tags, token_file, verify, tls, .. }) => {
-            let tags = if tags.is_empty() {
-                String::new()
-            } else {
-                format!(" tagged {}", format_list(tags))
-            };
-            let token = token_file.as_ref();
-            let token = token.map_or_else(String::new, |file| format!(" with the token in {file}"));
-            let unverified = if *verify { "" } else { " unverified" };
-            format!("{}{tags}{token}{}{unverified}", registry.description(), tls::describe(tls))
+            let tags = list_clause("tagged", tags);
+            let token = optional_clause("with the token in", token_file.as_deref());
+            format!("{}{tags}{token}{}", registry.description(), tls::describe(tls, *verify))
         }
         Registry::Dns(DnsZone { key_file, .. }) => {
-            let key = key_file.as_ref();
-            let key = key.map_or_else(String::new, |file| format!(" with the key in {file}"));
-            format!("{}{key}", registry.description())
+            registry.description() + &optional_clause("with the key in", key_file.as_deref())
         }
-        Registry::Etcd(source @ EtcdSource { .. }) => etcd::describe(source),
+        Registry::Etcd(source) => etcd::describe(source),
     };
-    let services = if services.is_empty() {
-        String::new()
-    } else {
-        format!(" services {}", format_list(services))
-    };
+    let services = list_clause("services", services);
     format!("{registry}{services} for {}", text::duration(*ttl))
 }

@@ -43,11 +43,12 @@ pub(super) fn validate(
     findings.add(key_path(missing), "is missing").hint(hint).depends_on([key_path(present)]);
 }
 
-/// Formats the TLS files as a suffix for the one-line description of an endpoint.
-pub(super) fn describe(tls: &TlsFiles) -> String {
+/// Formats the TLS settings as a suffix for the one-line description of an endpoint.
+pub(super) fn describe(tls: &TlsFiles, verify: bool) -> String {
     let describe_file = |(key, file): (&str, &str)| match key {
         "ca_file" => format!(" trusting {file}"),
         _ => format!(" with {key} {file}"),
     };
-    tls.files().map(describe_file).collect()
+    let files: String = tls.files().map(describe_file).collect();
+    files + if verify { "" } else { " unverified" }
 }

@@ -1,12 +1,11 @@
 //! `discovery.consul`: instances of a Consul service.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 
 use super::common::{validate_http_endpoint, validate_identifier};
 use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{At, Faults, Findings, Map, Value, format_list};
+use crate::document::grammar::{At, Faults, Findings, Map, Value, list_clause, optional_clause};
 use crate::document::grammar::{Key, Kind, literal};
 use crate::document::tls;
 use crate::model::ConsulSource;
@@ -61,15 +60,9 @@ pub(super) fn validate(path: &str, consul: &ConsulSource, findings: &mut Finding
 
 /// Formats all fields of the source as one line.
 pub(super) fn describe(consul: &ConsulSource) -> String {
-    let mut line = format!("consul {} at {}", consul.service, consul.url);
-    if let Some(datacenter) = &consul.datacenter {
-        let _ = write!(line, " in {datacenter}");
-    }
-    if !consul.tags.is_empty() {
-        let _ = write!(line, " tagged {}", format_list(&consul.tags));
-    }
-    if let Some(file) = &consul.token_file {
-        let _ = write!(line, " with the token in {file}");
-    }
-    line + &tls::describe(&consul.tls) + if consul.verify { "" } else { " unverified" }
+    let datacenter = optional_clause("in", consul.datacenter.as_deref());
+    let tags = list_clause("tagged", &consul.tags);
+    let token = optional_clause("with the token in", consul.token_file.as_deref());
+    let tls = tls::describe(&consul.tls, consul.verify);
+    format!("consul {} at {}{datacenter}{tags}{token}{tls}", consul.service, consul.url)
 }

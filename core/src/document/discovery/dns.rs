@@ -9,7 +9,7 @@ use crate::document::grammar::keys;
 use crate::document::grammar::limits::{INTERVAL, PORT};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{
-    At, Faults, Findings, Keywords, Map, PLACEHOLDER_ADDRESS, Value, format_list, read_keyword,
+    At, Faults, Findings, Keywords, Map, PLACEHOLDER_ADDRESS, Value, list_clause, read_keyword,
     report_wrong_type, write_list,
 };
 use crate::document::grammar::{Key, Kind, literal};
@@ -167,9 +167,7 @@ pub(super) fn describe(dns: &DnsSource) -> String {
     if let Some(port) = dns.port {
         let _ = write!(line, " port {port} weight {}", dns.weight);
     }
-    if !dns.servers.is_empty() {
-        let _ = write!(line, " at {}", format_list(&dns.servers));
-    }
+    line += &list_clause("at", &dns.servers);
     let _ = write!(line, " every {}", text::duration(dns.interval));
     line
 }

@@ -84,5 +84,5 @@ pub(in crate::document) fn describe(etcd: &EtcdSource) -> String {
     if let (Some(user), Some(file)) = (&etcd.user, &etcd.password_file) {
         let _ = write!(line, " as {user} with the password in {file}");
     }
-    line + &tls::describe(&etcd.tls) + if etcd.verify { "" } else { " unverified" }
+    line + &tls::describe(&etcd.tls, etcd.verify)
 }

@@ -1,12 +1,10 @@
 //! `discovery.kubernetes`: endpoints of a Kubernetes service.
 
-use std::fmt::Write as _;
-
 use super::common::{validate_http_endpoint, validate_identifier};
 use super::dns::validate_dns_name;
 use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{At, Faults, Findings, Map, Value};
+use crate::document::grammar::{At, Faults, Findings, Map, Value, optional_clause};
 use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::KubernetesSource;
@@ -64,13 +62,9 @@ pub(super) fn validate(path: &str, kubernetes: &KubernetesSource, findings: &mut
 /// Formats all fields of the source as one line.
 pub(super) fn describe(kubernetes: &KubernetesSource) -> String {
     let KubernetesSource { service, namespace, port, url, token_file, verify, tls } = kubernetes;
-    let mut line = format!("kubernetes {service}");
-    for (label, value) in
-        [(" in", namespace), (" port", port), (" at", url), (" with the token in", token_file)]
-    {
-        if let Some(value) = value {
-            let _ = write!(line, "{label} {value}");
-        }
-    }
-    line + &tls::describe(tls) + if *verify { "" } else { " unverified" }
+    let namespace = optional_clause("in", namespace.as_deref());
+    let port = optional_clause("port", port.as_deref());
+    let url = optional_clause("at", url.as_deref());
+    let token = optional_clause("with the token in", token_file.as_deref());
+    format!("kubernetes {service}{namespace}{port}{url}{token}{}", tls::describe(tls, *verify))
 }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use super::common::{validate_credentials, validate_identifier, validate_url};
 use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{At, Faults, Findings, Map, Value, format_list};
+use crate::document::grammar::{At, Faults, Findings, Map, Value, list_clause, optional_clause};
 use crate::document::grammar::{Key, Kind, literal};
 use crate::document::tls;
 use crate::model::{NacosSource, text};
@@ -63,16 +63,11 @@ pub(super) fn validate(path: &str, nacos: &NacosSource, findings: &mut Findings)
 /// Formats all fields of the source as one line.
 pub(super) fn describe(nacos: &NacosSource) -> String {
     let mut line = format!("nacos {} of {} at {}", nacos.service, nacos.group, nacos.url);
-    if let Some(namespace) = &nacos.namespace {
-        let _ = write!(line, " in {namespace}");
-    }
-    if !nacos.clusters.is_empty() {
-        let _ = write!(line, " from {}", format_list(&nacos.clusters));
-    }
+    line += &optional_clause("in", nacos.namespace.as_deref());
+    line += &list_clause("from", &nacos.clusters);
     if let (Some(user), Some(file)) = (&nacos.user, &nacos.password_file) {
         let _ = write!(line, " as {user} with the password in {file}");
     }
-    line += &tls::describe(&nacos.tls);
-    let unverified = if nacos.verify { "" } else { " unverified" };
-    format!("{line}{unverified} every {}", text::duration(nacos.interval))
+    line += &tls::describe(&nacos.tls, nacos.verify);
+    format!("{line} every {}", text::duration(nacos.interval))
 }

@@ -89,3 +89,13 @@ pub(crate) fn format_list(values: &[impl ToString]) -> String {
     let values: Vec<_> = values.iter().map(ToString::to_string).collect();
     format!("[{}]", values.join(", "))
 }
+
+/// Formats ` LABEL VALUE` for a one-line description, or nothing if there is no value.
+pub(crate) fn optional_clause(label: &str, value: Option<&str>) -> String {
+    value.map_or_else(String::new, |value| format!(" {label} {value}"))
+}
+
+/// Formats ` LABEL [VALUES]` for a one-line description, or nothing if there are no values.
+pub(crate) fn list_clause(label: &str, values: &[impl ToString]) -> String {
+    if values.is_empty() { String::new() } else { format!(" {label} {}", format_list(values)) }
+}
