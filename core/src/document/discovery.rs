@@ -22,7 +22,7 @@ use crate::document::tls;
 use crate::model::{Discovery, DnsSource, FileSource, Guard, HttpSource, text};
 use common::DEFAULT_POLL_INTERVAL;
 pub use common::is_url;
-pub(super) use common::{validate_file_path, validate_http_endpoint, validate_identifier};
+pub(super) use common::{validate_file_path, validate_http_endpoint, validate_tags};
 pub(super) use dns::{format_dns_server, read_dns_server, validate_dns_name, validate_dns_server};
 
 #[rustfmt::skip]

@@ -6,15 +6,14 @@ use std::time::Duration;
 
 use super::grammar::limits::PORT;
 use super::grammar::{
-    At, Difference, Faults, Findings, Keywords, Map, Object, Value, address, integer,
-    is_multiple_of, non_empty, out_of_range_message, spelling_hint, string,
-    validate_interface_name, write_list, write_object,
+    At, Difference, Faults, Findings, Keywords, Map, Object, Value, address, integer, non_empty,
+    out_of_range_message, spelling_hint, string, validate_interface_name, write_list, write_object,
 };
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
 use crate::model::ipvs::setting_named;
-use crate::model::{Connections, IpForward, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts, text};
+use crate::model::{Connections, IpForward, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts};
 use crate::version::Feature;
 
 settings! {
@@ -183,13 +182,7 @@ pub(super) fn validate(ipvs: &Ipvs, findings: &mut Findings) {
     {
         let Some(timeout) = timeout else { continue };
         let path = format!("fleet.ipvs.timeouts.{key}");
-        findings.validate_duration(&path, timeout, &IPVS_TIMEOUT);
-        if !is_multiple_of(timeout, Duration::from_secs(1)) {
-            let message = format!("{} is not in whole seconds", text::duration(timeout));
-            findings
-                .add(path, message)
-                .hint("round it: the kernel stores this timeout in whole seconds");
-        }
+        findings.validate_kernel_timeout(&path, timeout, &IPVS_TIMEOUT);
     }
     if let Some(sync) = &ipvs.sync {
         let path = "fleet.ipvs.sync";

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::discovery::{
     etcd, format_dns_server, read_dns_server, validate_dns_name, validate_dns_server,
-    validate_file_path, validate_http_endpoint, validate_identifier,
+    validate_file_path, validate_http_endpoint, validate_tags,
 };
 use super::grammar::{
     At, Difference, Faults, Findings, Map, Object, PLACEHOLDER_ADDRESS, Value, duration,
@@ -153,29 +153,10 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
 
 fn validate_registry(path: &str, registry: &Registry, findings: &mut Findings) {
     match registry {
-        Registry::Consul(agent) => {
-            validate_http_endpoint(
-                path,
-                &agent.url,
-                agent.token_file.as_deref(),
-                agent.verify,
-                findings,
-            );
-            tls::validate(
-                path,
-                &agent.tls,
-                agent.url.starts_with("https:"),
-                agent.verify,
-                findings,
-            );
-            let mut seen = BTreeSet::new();
-            for (index, tag) in agent.tags.iter().enumerate() {
-                let path = format!("{path}.tags[{index}]");
-                validate_identifier(&path, tag, findings);
-                if !seen.insert(tag) {
-                    findings.add(path, format!("{tag:?} is listed twice"));
-                }
-            }
+        Registry::Consul(ConsulAgent { url, tags, token_file, verify, tls }) => {
+            validate_http_endpoint(path, url, token_file.as_deref(), *verify, findings);
+            tls::validate(path, tls, url.starts_with("https:"), *verify, findings);
+            validate_tags(path, tags, findings);
         }
         Registry::Dns(zone) => {
             validate_dns_name(&format!("{path}.zone"), &zone.zone, findings);

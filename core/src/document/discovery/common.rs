@@ -1,5 +1,6 @@
 //! Limits and validation shared by the discovery sources.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -85,13 +86,25 @@ pub(super) fn validate_url(path: &str, url: &str, credentials_key: &str, finding
 }
 
 /// Validates the length of a name, tag or prefix for a registry request, and rejects control characters.
-pub(in crate::document) fn validate_identifier(path: &str, text: &str, findings: &mut Findings) {
+pub(super) fn validate_identifier(path: &str, text: &str, findings: &mut Findings) {
     if !IDENTIFIER_LEN.contains(&text.len()) {
         findings.report_length(path, text.len(), "bytes", &IDENTIFIER_LEN);
     } else if text.chars().any(char::is_control) {
         let is_user = path.ends_with(".user");
         let subject = if is_user { "the name".to_owned() } else { format!("{text:?}") };
         findings.add(path.to_owned(), format!("{subject} contains control characters"));
+    }
+}
+
+/// Validates the Consul tags of the map at `path`.
+pub(in crate::document) fn validate_tags(path: &str, tags: &[String], findings: &mut Findings) {
+    let mut seen = BTreeSet::new();
+    for (index, tag) in tags.iter().enumerate() {
+        let path = format!("{path}.tags[{index}]");
+        validate_identifier(&path, tag, findings);
+        if !seen.insert(tag) {
+            findings.add(path, format!("{tag:?} is listed twice"));
+        }
     }
 }
 

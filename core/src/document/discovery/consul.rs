@@ -1,8 +1,6 @@
 //! `discovery.consul`: instances of a Consul service.
 
-use std::collections::BTreeSet;
-
-use super::common::{validate_http_endpoint, validate_identifier};
+use super::common::{validate_http_endpoint, validate_identifier, validate_tags};
 use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{At, Faults, Findings, Map, Value, list_clause, optional_clause};
@@ -36,26 +34,14 @@ pub(super) fn write(consul: &ConsulSource) -> Value {
 }
 
 pub(super) fn validate(path: &str, consul: &ConsulSource, findings: &mut Findings) {
-    validate_identifier(&format!("{path}.service"), &consul.service, findings);
-    if let Some(datacenter) = &consul.datacenter {
+    let ConsulSource { service, url, datacenter, tags, token_file, verify, tls } = consul;
+    validate_identifier(&format!("{path}.service"), service, findings);
+    if let Some(datacenter) = datacenter {
         validate_identifier(&format!("{path}.datacenter"), datacenter, findings);
     }
-    let mut seen = BTreeSet::new();
-    for (index, tag) in consul.tags.iter().enumerate() {
-        let path = format!("{path}.tags[{index}]");
-        validate_identifier(&path, tag, findings);
-        if !seen.insert(tag) {
-            findings.add(path, format!("{tag:?} is listed twice"));
-        }
-    }
-    validate_http_endpoint(
-        path,
-        &consul.url,
-        consul.token_file.as_deref(),
-        consul.verify,
-        findings,
-    );
-    tls::validate(path, &consul.tls, consul.url.starts_with("https:"), consul.verify, findings);
+    validate_tags(path, tags, findings);
+    validate_http_endpoint(path, url, token_file.as_deref(), *verify, findings);
+    tls::validate(path, tls, url.starts_with("https:"), *verify, findings);
 }
 
 /// Formats all fields of the source as one line.

@@ -102,6 +102,21 @@ impl Findings {
         }
     }
 
+    /// Validates a timeout that the kernel stores in whole seconds.
+    pub(crate) fn validate_kernel_timeout(
+        &mut self,
+        path: &str,
+        timeout: Duration,
+        range: &RangeInclusive<Duration>,
+    ) {
+        self.validate_duration(path, timeout, range);
+        if !is_multiple_of(timeout, Duration::from_secs(1)) {
+            let message = format!("{} is not in whole seconds", text::duration(timeout));
+            self.add(path.to_owned(), message)
+                .hint("round it: the kernel stores this timeout in whole seconds");
+        }
+    }
+
     pub(crate) fn validate_count(
         &mut self,
         path: &str,

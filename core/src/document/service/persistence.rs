@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::document::grammar::{
-    At, Difference, Faults, Findings, Keywords, Map, Value, duration, is_multiple_of, number,
+    At, Difference, Faults, Findings, Keywords, Map, Value, duration, number,
 };
 use crate::model::{Engine, Listen, Persistence, Protocol, Service, text};
 
@@ -55,13 +55,7 @@ pub(super) fn validate(path: &str, service: &Service, findings: &mut Findings) {
     let persistence = &service.persistence;
     let timeout_path = format!("{path}.persistence");
     let timeout = persistence.timeout;
-    findings.validate_duration(&timeout_path, timeout, &PERSISTENCE);
-    if !is_multiple_of(timeout, Duration::from_secs(1)) {
-        let message = format!("{} is not in whole seconds", text::duration(timeout));
-        findings
-            .add(timeout_path.clone(), message)
-            .hint("round it: the kernel stores this timeout in whole seconds");
-    }
+    findings.validate_kernel_timeout(&timeout_path, timeout, &PERSISTENCE);
     let prefix_path = format!("{path}.persistence_prefix");
     findings.validate_range(&prefix_path, persistence.prefix.into(), &PERSISTENCE_PREFIX);
     let default = Persistence::default();
