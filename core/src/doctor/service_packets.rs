@@ -42,7 +42,7 @@ impl<'a> ServicePackets<'a> {
         listener: &Listener,
         is_tracked: bool,
     ) -> Option<(Fate, IpAddr)> {
-        let protocol = protocol(&listener.service);
+        let protocol = listener.service.protocol();
         let any_reply = Packet {
             is_ipv6: listener.vip.is_ipv6(),
             protocol,
@@ -137,7 +137,7 @@ impl<'a> ServicePackets<'a> {
     pub(super) fn request(&self, service: &Service, vip: IpAddr) -> Packet<'_> {
         Packet {
             is_ipv6: vip.is_ipv6(),
-            protocol: protocol(service),
+            protocol: service.protocol(),
             source: Host::Except(&self.vips),
             destination: Host::At(vip),
             destination_port: first_port(service),
@@ -180,13 +180,6 @@ pub(super) fn nat_servers(listener: &Listener) -> impl Iterator<Item = &Server> 
 fn alternatives(interfaces: &[String]) -> impl Iterator<Item = Option<&str>> {
     let known = interfaces.iter().map(|name| Some(name.as_str()));
     known.chain(interfaces.is_empty().then_some(None))
-}
-
-fn protocol(service: &Service) -> Option<Protocol> {
-    match &service.listen {
-        Listen::Port { protocol, .. } => Some(*protocol),
-        Listen::Mark { marking, .. } => marking.as_ref().map(|marking| marking.protocol),
-    }
 }
 
 fn first_port(service: &Service) -> Option<u16> {

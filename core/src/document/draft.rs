@@ -11,7 +11,7 @@ use super::grammar::Findings;
 use super::{Fault, Value, collect_violations, parse_unvalidated};
 use crate::model::{
     Attach, Check, Connections, Document, Forwarding, NewServers, NoQuorum, Pool, PoolIndex,
-    PoolSource, RealServer, Scheduler, SchedulerFlag, Service, Vip,
+    RealServer, Scheduler, SchedulerFlag, Service, Vip,
 };
 use crate::version::{Feature, LEVEL};
 
@@ -116,9 +116,9 @@ impl Draft {
                 && service.persistence.timeout.is_zero()
                 && !service.one_packet
                 && service.forwarding != Forwarding::Nat
-                && pools.tiers(service).all(|pool| match &pool.source {
-                    PoolSource::Listed(listed) => fits(listed) && listed.iter().all(is_plain),
-                    PoolSource::Discovery(_) => true,
+                && pools.tiers(service).all(|pool| {
+                    let listed = pool.source.listed();
+                    fits(listed) && listed.iter().all(is_plain)
                 })
         };
         self.omit_scheduler.iter().copied().filter(is_suited).collect()

@@ -12,8 +12,8 @@ use super::vip::{VIP, format_directors};
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
 use crate::model::{
-    AllowedDirectors, Document, Forwarding, Member, Pool, PoolSource, RealServer, Routed,
-    Scheduler, SchedulerFlag, Service, Unserved, Vip, VipIndex, text, tiers,
+    AllowedDirectors, Document, Forwarding, Member, Pool, RealServer, Routed, Scheduler,
+    SchedulerFlag, Service, Unserved, Vip, VipIndex, text, tiers,
 };
 
 settings! {
@@ -297,9 +297,7 @@ pub(super) fn static_real_servers<'a>(
     let first = pools.get(service.pool.as_str()).map(|(_, pool)| *pool);
     let chain = first.into_iter().flat_map(|first| tiers(first, |name| Some(pools.get(name)?.1)));
     chain.filter_map(|pool| pools.get(pool.name.as_str())).flat_map(|(index, pool)| {
-        let listed =
-            if let PoolSource::Listed(listed) = &pool.source { listed.as_slice() } else { &[] };
-        listed.iter().enumerate().map(move |(server_index, it)| {
+        pool.source.listed().iter().enumerate().map(move |(server_index, it)| {
             (format!("pools[{index}].real_servers[{server_index}]"), it)
         })
     })

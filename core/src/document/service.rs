@@ -21,7 +21,7 @@ use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
 use crate::model::{
     Connections, Document, Encapsulation, Forwarding, Ipvs, Listen, Persistence, Pool, PoolSource,
-    Protocol, Scheduler, SchedulerFlag, Service, Through, TunnelChecksum,
+    Scheduler, SchedulerFlag, Service, Through, TunnelChecksum,
 };
 use references::References;
 
@@ -121,16 +121,9 @@ pub(super) fn read(
 }
 
 pub(super) fn write(service: &Service) -> Value {
-    let (port, protocol, mark, ports) = match &service.listen {
-        Listen::Port { protocol, port } => (Some(*port), Some(*protocol), None, None),
-        Listen::Mark { mark, marking } => (
-            None,
-            marking.as_ref().map(|marking| marking.protocol),
-            Some(*mark),
-            marking
-                .as_ref()
-                .map(|marking| write_list(&marking.ports, |range| range.to_string().into())),
-        ),
+    let (port, mark, marking) = match &service.listen {
+        Listen::Port { port, .. } => (Some(*port), None, None),
+        Listen::Mark { mark, marking } => (None, Some(*mark), marking.as_ref()),
     };
     let flags: Vec<_> = service.flags.iter().collect();
     let default = Persistence::default();
@@ -142,9 +135,9 @@ pub(super) fn write(service: &Service) -> Value {
             Some(service.vip.as_str().into()),
             (!service.addresses.is_empty()).then(|| grammar::write_addresses(&service.addresses)),
             port.map(|port| u32::from(port).into()),
-            protocol.map(|protocol| protocol.name().into()),
+            service.protocol().map(|protocol| protocol.name().into()),
             mark.map(Value::from),
-            ports,
+            marking.map(|it| write_list(&it.ports, |range| range.to_string().into())),
             Some(service.scheduler.name().into()),
             (!flags.is_empty()).then(|| write_list(&flags, |flag| flag.name().into())),
             Some(service.forwarding.name().into()),
@@ -196,11 +189,7 @@ fn validate_scheduling(path: &str, service: &Service, findings: &mut Findings) {
             .hint(format!("its flags are {}", valid_flags.join(", ")))
             .depends_on([format!("{path}.scheduler")]);
     }
-    let may_be_udp = match service.listen {
-        Listen::Port { protocol, .. } => protocol == Protocol::Udp,
-        Listen::Mark { .. } => true,
-    };
-    if service.one_packet && !may_be_udp {
+    if service.one_packet && !service.may_be_udp() {
         findings
             .add(format!("{path}.one_packet"), "one-packet scheduling requires UDP")
             .hint("remove it, or set `protocol: udp`")
@@ -255,8 +244,7 @@ fn validate_gue_checksum(
     path: &str,
     findings: &mut Findings,
 ) {
-    let PoolSource::Listed(listed) = &pool.source else { return };
-    for (server, real_server) in listed.iter().enumerate() {
+    for (server, real_server) in pool.source.listed().iter().enumerate() {
         let address = real_server.address;
         let lacks_checksum = matches!(
             service.forwarding_to(real_server),
@@ -318,11 +306,8 @@ fn validate_gateway(
     let Some(gateway) = &service.gateway else { return };
     let gateway_path = format!("{path}.gateway");
     let uses_nat = service.forwarding == Forwarding::Nat
-        || references.pools_of(service).values().any(|pool| match &pool.source {
-            PoolSource::Listed(listed) => {
-                listed.iter().any(|server| server.forwarding == Some(Forwarding::Nat))
-            }
-            PoolSource::Discovery(_) => false,
+        || references.pools_of(service).values().any(|pool| {
+            pool.source.listed().iter().any(|server| server.forwarding == Some(Forwarding::Nat))
         });
     if !uses_nat {
         findings

@@ -2,16 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{Document, Forwarding, Pool, PoolSource, Service, tiers};
+use super::{Document, Forwarding, Pool, Service, tiers};
 
 impl Document {
     /// Returns the services that forward with NAT, or have a real server or a sorry server that does.
     pub(crate) fn nat_services(&self) -> impl Iterator<Item = &Service> {
-        let lists_nat_server = |pool: &Pool| match &pool.source {
-            PoolSource::Listed(listed) => {
-                listed.iter().any(|server| server.forwarding == Some(Forwarding::Nat))
-            }
-            PoolSource::Discovery(_) => false,
+        let lists_nat_server = |pool: &Pool| {
+            pool.source.listed().iter().any(|server| server.forwarding == Some(Forwarding::Nat))
         };
         let nat_pools: BTreeSet<&str> = self
             .pools

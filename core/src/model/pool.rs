@@ -161,6 +161,14 @@ pub enum PoolSource {
 }
 
 impl PoolSource {
+    /// Returns the real servers that the document lists, which are none with discovery.
+    pub(crate) fn listed(&self) -> &[RealServer] {
+        match self {
+            Self::Listed(listed) => listed,
+            Self::Discovery(_) => &[],
+        }
+    }
+
     /// Whether the source tells which of its real servers are healthy.
     #[must_use]
     pub const fn reports_health(&self) -> bool {

@@ -44,24 +44,30 @@ impl Service {
     /// The largest pool that `mh` is the default for. Each real server then has at least ten of its 4,093 slots.
     pub const MAX_HASHED_SERVERS: usize = 400;
 
+    /// Returns the protocol, which is unknown if the operator's own firewall rules mark the packets.
+    pub(crate) const fn protocol(&self) -> Option<Protocol> {
+        match &self.listen {
+            Listen::Port { protocol, .. } => Some(*protocol),
+            Listen::Mark { marking: Some(marking), .. } => Some(marking.protocol),
+            Listen::Mark { marking: None, .. } => None,
+        }
+    }
+
+    /// Returns whether the service can receive UDP. A firewall mark matches all protocols.
+    pub(crate) const fn may_be_udp(&self) -> bool {
+        self.is_udp() || matches!(self.listen, Listen::Mark { .. })
+    }
+
     /// Whether the service is known to use UDP.
     #[must_use]
     pub const fn is_udp(&self) -> bool {
-        matches!(
-            &self.listen,
-            Listen::Port { protocol: Protocol::Udp, .. }
-                | Listen::Mark { marking: Some(Marking { protocol: Protocol::Udp, .. }), .. }
-        )
+        matches!(self.protocol(), Some(Protocol::Udp))
     }
 
     /// Whether the service is known to use TCP.
     #[must_use]
     pub const fn is_tcp(&self) -> bool {
-        matches!(
-            &self.listen,
-            Listen::Port { protocol: Protocol::Tcp, .. }
-                | Listen::Mark { marking: Some(Marking { protocol: Protocol::Tcp, .. }), .. }
-        )
+        matches!(self.protocol(), Some(Protocol::Tcp))
     }
 
     /// Whether directors with equal tables pick the same real server for a connection, without connection sync. A

@@ -231,10 +231,7 @@ fn holder_routes(document: &Document) -> BTreeSet<HolderRoute<'_>> {
 fn pool_plans(old: &State, new: &State) -> Vec<PoolPlan> {
     let old_pools = PoolIndex::new(old.document());
     let agents = agent_addresses(new);
-    let vips = |state: &State| -> BTreeSet<IpAddr> {
-        state.document().vips.iter().flat_map(|it| it.addresses.iter().copied()).collect()
-    };
-    let added_vips = &vips(new) - &vips(old);
+    let added_vips = &new.document().all_vips() - &old.document().all_vips();
     let uses_vip = |pool: &Pool| pool.checks.iter().any(|it| it.through == Through::Vip);
     let configured_paths = match new.document().pools.iter().any(uses_vip) {
         true => configured_paths(old, &agents),

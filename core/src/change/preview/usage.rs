@@ -44,10 +44,8 @@ pub struct NeededDetails {
 impl NeededDetails {
     #[must_use]
     pub fn of_change(old: &Document, new: &Document) -> Self {
-        let has_thresholds = |pool: &Pool| match &pool.source {
-            PoolSource::Listed(listed) => listed.iter().any(|it| it.upper_threshold > 0),
-            PoolSource::Discovery(_) => false,
-        };
+        let has_thresholds =
+            |pool: &Pool| pool.source.listed().iter().any(|it| it.upper_threshold > 0);
         let has_limits = new.services.iter().any(|it| it.scheduler == Scheduler::Ovf)
             || new.pools.iter().any(has_thresholds);
         let placements: BTreeSet<_> =

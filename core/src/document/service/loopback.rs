@@ -7,14 +7,13 @@ use std::net::IpAddr;
 
 use crate::document::grammar::Findings;
 use crate::model::PoolIndex;
-use crate::model::{Document, Forwarding, Pool, PoolSource, Service};
+use crate::model::{Document, Forwarding, Pool, Service};
 
 const REMEDY: &str = "give that real server `forwarding: dr` and the service's port";
 
 /// Returns the position and address of each loopback real server of `pool` for which `service` uses NAT.
 fn nat_targets(service: &Service, pool: &Pool) -> Vec<(usize, IpAddr)> {
-    let PoolSource::Listed(listed) = &pool.source else { return Vec::new() };
-    let targets = listed.iter().enumerate().filter(|(_, real_server)| {
+    let targets = pool.source.listed().iter().enumerate().filter(|(_, real_server)| {
         real_server.address.is_loopback() && service.forwarding_to(real_server) == Forwarding::Nat
     });
     targets.map(|(position, real_server)| (position, real_server.address)).collect()

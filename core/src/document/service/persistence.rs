@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::document::grammar::{
     At, Difference, Faults, Findings, Keywords, Map, Value, duration, number,
 };
-use crate::model::{Engine, Listen, Persistence, Protocol, Service, text};
+use crate::model::{Engine, Persistence, Service, text};
 
 pub(crate) const ENGINE: Keywords<Engine> =
     Keywords { noun: "persistence engine", all: &Engine::ALL, name: Engine::name };
@@ -70,11 +70,7 @@ pub(super) fn validate(path: &str, service: &Service, findings: &mut Findings) {
             .hint("set `persistence`, or remove it")
             .depends_on([timeout_path.clone()]);
     }
-    let may_be_udp = match &service.listen {
-        Listen::Port { protocol, .. } => *protocol == Protocol::Udp,
-        Listen::Mark { .. } => true,
-    };
-    if let Some(engine) = persistence.engine.filter(|_| !may_be_udp) {
+    if let Some(engine) = persistence.engine.filter(|_| !service.may_be_udp()) {
         findings
             .add(
                 format!("{path}.persistence_engine"),
