@@ -44,7 +44,9 @@ pub use failover_sets::members::{
     failover_set_faults, failover_set_warnings, sets_without_voter, sync_loop,
 };
 pub use grammar::FirstFaults;
-use grammar::{At, Difference, Faults, Findings, Map, write_list, write_object};
+use grammar::{
+    At, Difference, Faults, Findings, Map, diff_named_objects, write_list, write_object,
+};
 pub use grammar::{Change, Detail, Effect, Fault, Key, Kind, Object, Value};
 pub use pool::NO_CHECK;
 pub(crate) use routed_vips::routing_loop_message;
@@ -176,32 +178,10 @@ pub(crate) fn stored_changes(old: &Document, new: &Document) -> Vec<String> {
     fleet_settings::diff(&old.fleet, &new.fleet, &mut fleet);
     fleet.append_summary_line("fleet", None, &mut lines);
 
-    let (pools, services) = (&old.pools, &old.services);
-    grammar::diff_named_objects(
-        "vips",
-        &old.vips,
-        &new.vips,
-        |vip| &vip.name,
-        vip::diff,
-        &mut lines,
-    );
-    grammar::diff_named_objects(
-        "pools",
-        pools,
-        &new.pools,
-        |pool| &pool.name,
-        pool::diff,
-        &mut lines,
-    );
-    let diff_service = service::diff;
-    grammar::diff_named_objects(
-        "services",
-        services,
-        &new.services,
-        |it| &it.name,
-        diff_service,
-        &mut lines,
-    );
+    diff_named_objects("vips", &old.vips, &new.vips, |it| &it.name, vip::diff, &mut lines);
+    diff_named_objects("pools", &old.pools, &new.pools, |it| &it.name, pool::diff, &mut lines);
+    let (old, new) = (&old.services, &new.services);
+    diff_named_objects("services", old, new, |it| &it.name, service::diff, &mut lines);
     lines
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::draft::entry;
 use super::{Object, Value, fleet_settings, pool, service, vip};
 use crate::model::{Fleet, Pool, Service, Vip};
 
@@ -70,11 +71,6 @@ fn compare_maps(
             }
         }
     }
-}
-
-fn entry<'a>(map: &'a Value, key: &str) -> Option<&'a Value> {
-    let Value::Map(entries) = map else { return None };
-    entries.iter().find(|(name, _)| name == key).map(|(_, value)| value)
 }
 
 /// Identifies a real server by its address and port, and any other map by its position.

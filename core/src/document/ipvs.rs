@@ -116,7 +116,7 @@ fn read_sysctls(at: At<'_>, faults: &mut Faults) -> Sysctls {
     for (path, value) in map.list("values", read_sysctl) {
         let Some((name, value)) = value else { continue };
         if values.insert(name, value).is_some() {
-            map.reject_path(&path, &format!("`{name}` is listed twice"), "remove one");
+            map.faults.hint(&path, format!("`{name}` is listed twice"), "remove one");
         }
     }
     Sysctls { profile, values }
@@ -126,7 +126,6 @@ fn read_sysctl(at: At<'_>, faults: &mut Faults) -> (String, Option<(&'static str
     let path = at.path.clone();
     let mut map = Map::open(at, &SYSCTL, faults);
     let name = map.required("name", non_empty(string)).unwrap_or_default();
-    let has_value = map.contains_key("value");
     let value = map.required("value", integer).flatten();
     let Some(setting) = setting_named(&name) else {
         if name == "est_cpulist" {
@@ -146,8 +145,7 @@ fn read_sysctl(at: At<'_>, faults: &mut Faults) -> (String, Option<(&'static str
         }
         return (path, None);
     };
-    let Some(value) = value.filter(|_| has_value) else { return (path, None) };
-    (path, Some((setting.name, value)))
+    (path, value.map(|value| (setting.name, value)))
 }
 
 pub(super) fn write(ipvs: &Ipvs) -> Value {

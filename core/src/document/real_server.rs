@@ -134,29 +134,18 @@ pub(super) fn diff(old: &[RealServer], new: &[RealServer], difference: &mut Diff
         if let Some(&previous) =
             old_by_address.get(&address).filter(|previous| **previous != server)
         {
-            difference.compare_field(
-                &format!("{REAL_SERVER_PREFIX} {address} weight"),
-                previous.weight,
-                server.weight,
-            );
-            for (name, old, new) in [
+            let name = |key: &str| format!("{REAL_SERVER_PREFIX} {address} {key}");
+            for (key, old, new) in [
+                ("weight", previous.weight, server.weight),
                 ("upper_threshold", previous.upper_threshold, server.upper_threshold),
                 ("lower_threshold", previous.lower_threshold, server.lower_threshold),
             ] {
-                difference.compare_field(
-                    &format!("{REAL_SERVER_PREFIX} {address} {name}"),
-                    old,
-                    new,
-                );
+                difference.compare_field(&name(key), old, new);
             }
             let method = |server: &RealServer| {
                 server.forwarding.map(forwarding::describe).unwrap_or_default()
             };
-            difference.compare_field(
-                &format!("{REAL_SERVER_PREFIX} {address} forwarding"),
-                method(previous),
-                method(server),
-            );
+            difference.compare_field(&name("forwarding"), method(previous), method(server));
         }
     }
     let address = |servers: &[RealServer]| -> Vec<_> {

@@ -100,10 +100,6 @@ impl<'a, 'f> Map<'a, 'f> {
         self.faults.hint(&path, message, hint);
     }
 
-    pub(crate) fn reject_path(&mut self, path: &str, message: &str, hint: &str) {
-        self.faults.hint(path, message, hint);
-    }
-
     pub(crate) fn report_missing(&mut self, key: &str, hint: &str) {
         if self.is_map {
             let path = self.key_path(key);
@@ -281,18 +277,11 @@ pub(crate) fn read_range(
 
 /// Reads a boolean. Reports a fault and returns `false` for any other type.
 pub fn boolean(at: At<'_>, faults: &mut Faults) -> bool {
-    match at.value {
-        Value::Bool(value) => *value,
-        Value::Null
-        | Value::Integer(_)
-        | Value::Float(_)
-        | Value::Text(_)
-        | Value::List(_)
-        | Value::Map(_) => {
-            report_wrong_type(&at, "`true` or `false`", faults);
-            false
-        }
-    }
+    let Value::Bool(value) = *at.value else {
+        report_wrong_type(&at, "`true` or `false`", faults);
+        return false;
+    };
+    value
 }
 
 /// Reports a value that is not an integer, with a hint on how to write it.

@@ -25,11 +25,8 @@ pub(super) fn read(map: &mut Map<'_, '_>, default: HttpCheck) -> HttpCheck {
         })
     });
     let to_statuses = |parsed: Vec<Option<(u16, u16)>>| {
-        let range = |(first, last)| Statuses { first, last };
-        parsed
-            .into_iter()
-            .map(|parsed| parsed.map_or(Statuses { first: 200, last: 299 }, range))
-            .collect()
+        let ranges = parsed.into_iter().map(|range| range.unwrap_or((200, 299)));
+        ranges.map(|(first, last)| Statuses { first, last }).collect()
     };
     HttpCheck {
         path: map.optional("path", string).unwrap_or(default.path),

@@ -94,14 +94,10 @@ pub(super) fn validate(path: &str, service: &Service, findings: &mut Findings) {
 
 pub(super) fn diff(old: &Listen, new: &Listen, difference: &mut Difference) {
     let (old_keys, new_keys) = (format_listen_keys(old), format_listen_keys(new));
-    for (name, old, new) in [
-        ("port", old_keys.port, new_keys.port),
-        ("protocol", old_keys.protocol, new_keys.protocol),
-        ("fwmark", old_keys.mark, new_keys.mark),
-        ("ports", old_keys.ports, new_keys.ports),
-    ] {
-        difference.compare_field(name, old, new);
-    }
+    difference.compare_field("port", old_keys.port, new_keys.port);
+    difference.compare_field("protocol", old_keys.protocol, new_keys.protocol);
+    difference.compare_field("fwmark", old_keys.mark, new_keys.mark);
+    difference.compare_field("ports", old_keys.ports, new_keys.ports);
 }
 
 /// A service's listen keys, formatted for a diff. An absent key is empty.

@@ -32,15 +32,7 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Persistence {
 }
 
 fn read_netmask(at: At<'_>, faults: &mut Faults) -> Ipv4Addr {
-    let parsed = match at.value {
-        Value::Text(text) => text.parse().ok(),
-        Value::Null
-        | Value::Bool(_)
-        | Value::Integer(_)
-        | Value::Float(_)
-        | Value::List(_)
-        | Value::Map(_) => None,
-    };
+    let parsed = if let Value::Text(text) = at.value { text.parse().ok() } else { None };
     parsed.unwrap_or_else(|| {
         faults.hint(
             &at.path,
