@@ -79,25 +79,15 @@ pub fn merge_discovery_result(
     result: Result<Vec<RealServer>, String>,
     last: Option<&Discovered>,
 ) -> Discovered {
-    let failure = match result {
-        Ok(found) if !found.is_empty() => {
-            return Discovered {
-                pool: pool.to_owned(),
-                status: SourceStatus::Synced,
-                real_servers: Instances::healthy(found).into_targets().real_servers,
-                unhealthy: BTreeSet::new(),
-                unlisted: BTreeSet::new(),
-                inherited: BTreeSet::new(),
-            };
-        }
-        Ok(_) => "the discovery source returned no real servers".to_owned(),
-        Err(reason) => reason,
-    };
-    let real_servers = last.map(|last| last.real_servers.clone()).unwrap_or_default();
-    let status = if real_servers.is_empty() {
-        SourceStatus::Lost(failure)
-    } else {
-        SourceStatus::Stale(failure)
+    let result = result.and_then(|found| match found.is_empty() {
+        true => Err("the discovery source returned no real servers".to_owned()),
+        false => Ok(found),
+    });
+    let previous = last.map_or(&[][..], |last| &last.real_servers);
+    let (status, real_servers) = match result {
+        Ok(found) => (SourceStatus::Synced, Instances::healthy(found).into_targets().real_servers),
+        Err(failure) if previous.is_empty() => (SourceStatus::Lost(failure), Vec::new()),
+        Err(failure) => (SourceStatus::Stale(failure), previous.to_vec()),
     };
     Discovered {
         pool: pool.to_owned(),

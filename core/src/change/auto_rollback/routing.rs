@@ -21,16 +21,8 @@ pub fn with_reverted_routing(state: &State) -> Option<State> {
     }
     (document != **state.declared_document()).then(|| {
         let (mut view, (author, message)) = (state.clone(), Default::default());
-        view.apply_locally(
-            0,
-            Command::Apply(Apply {
-                document,
-                expected_revision: None,
-                author,
-                message,
-                unix_ms: 0,
-            }),
-        );
+        let apply = Apply { document, expected_revision: None, author, message, unix_ms: 0 };
+        view.apply_locally(0, Command::Apply(apply));
         view
     })
 }
