@@ -219,15 +219,7 @@ impl Addresses {
             let object = format!("{address} on {interface}");
             return Err(KernelError::refused(operation, object, Errno::ENODEV));
         };
-        Ok(match address {
-            IpAddr::V4(address) => {
-                AddressMessageBuilder::<Ipv4Addr>::new().ifindex(index).address(address, 32).build()
-            }
-            IpAddr::V6(address) => AddressMessageBuilder::<Ipv6Addr>::new()
-                .ifindex(index)
-                .address(address, 128)
-                .build(),
-        })
+        Ok(host_address_message(index, address))
     }
 
     /// Returns an interface's name, or `None` if it does not exist. Unlike a link dump, this takes no RTNL lock and
@@ -305,6 +297,21 @@ impl Addresses {
         Ok(responses.unwrap_or_default())
     }
 
+    /// Creates a link. Fails with `EEXIST` if it exists.
+    pub(crate) async fn add_link(
+        &self,
+        object: &str,
+        link: LinkMessage,
+    ) -> Result<(), KernelError> {
+        let flags = NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
+        self.request_with_ack("add", object, RouteNetlinkMessage::NewLink(link), flags).await
+    }
+
+    pub(crate) async fn remove_link(&self, object: &str, name: &str) -> Result<(), KernelError> {
+        let request = RouteNetlinkMessage::DelLink(link_message(name));
+        self.request_with_ack("remove", object, request, NLM_F_REQUEST | NLM_F_ACK).await
+    }
+
     /// Sends a request and waits for the kernel's ACK or error.
     pub(crate) async fn request_with_ack(
         &self,
@@ -357,6 +364,24 @@ impl Addresses {
             }
         }
         Ok(Some(messages))
+    }
+}
+
+pub(crate) fn link_message(name: &str) -> LinkMessage {
+    let mut message = LinkMessage::default();
+    message.attributes.push(LinkAttribute::IfName(name.to_owned()));
+    message
+}
+
+/// Builds the message for a /32 or /128 address.
+pub(crate) fn host_address_message(index: u32, address: IpAddr) -> AddressMessage {
+    match address {
+        IpAddr::V4(address) => {
+            AddressMessageBuilder::<Ipv4Addr>::new().ifindex(index).address(address, 32).build()
+        }
+        IpAddr::V6(address) => {
+            AddressMessageBuilder::<Ipv6Addr>::new().ifindex(index).address(address, 128).build()
+        }
     }
 }
 

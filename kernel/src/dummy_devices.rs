@@ -8,21 +8,19 @@
 //! - An IPv6 address is added to [`SPARE`] again after [`READY`], whose lower index keeps that order when FRR restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
 use lvsmesh_core::kernel_diff::Sysctl;
-use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REPLACE, NLM_F_REQUEST};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::{
     AddressAttribute, AddressCacheInfo, AddressHeaderFlags, AddressMessage,
 };
 use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, State};
-use rtnetlink::AddressMessageBuilder;
 
-use crate::address::Addresses;
+use crate::address::{Addresses, host_address_message, link_message};
 use crate::error::KernelError;
-use crate::macvlan::link_message;
 use crate::{Errno, sysctl};
 
 const REQUEST_FLAGS: u16 = NLM_F_REQUEST | NLM_F_ACK;
@@ -104,26 +102,13 @@ pub async fn adapt_to_frr_10(kernel: &Addresses) -> Result<(), KernelError> {
         SPARE.delete_address(kernel, address, message).await?;
     }
     if spare < ready {
-        kernel
-            .request_with_ack(
-                "remove",
-                SPARE.name,
-                RouteNetlinkMessage::DelLink(link_message(SPARE.name)),
-                REQUEST_FLAGS,
-            )
-            .await?;
+        kernel.remove_link(SPARE.name, SPARE.name).await?;
     }
     let mut link = link_message(QUIET.name);
     link.attributes
         .extend([LinkAttribute::Mode(1_u8.into()), LinkAttribute::OperState(State::Dormant)]);
-    kernel
-        .request_with_ack(
-            "set dormant",
-            QUIET.name,
-            RouteNetlinkMessage::SetLink(link),
-            REQUEST_FLAGS,
-        )
-        .await
+    let request = RouteNetlinkMessage::SetLink(link);
+    kernel.request_with_ack("set dormant", QUIET.name, request, REQUEST_FLAGS).await
 }
 
 /// Sets the devices' addresses to exactly `desired`, and renews the addresses of [`READY`]. Returns the addresses that
@@ -182,14 +167,7 @@ pub async fn assign(
 pub async fn remove(kernel: &Addresses) -> Result<(), KernelError> {
     let links = kernel.links().await?;
     for Device { name, .. } in DEVICES.into_iter().rev().filter(|it| links.contains_key(it.name)) {
-        kernel
-            .request_with_ack(
-                "remove",
-                &format!("device {name}"),
-                RouteNetlinkMessage::DelLink(link_message(name)),
-                REQUEST_FLAGS,
-            )
-            .await?;
+        kernel.remove_link(&format!("device {name}"), name).await?;
     }
     Ok(())
 }
@@ -207,14 +185,7 @@ async fn ensure_devices(kernel: &Addresses) -> Result<([u32; 3], bool), KernelEr
         if !links.contains_key(name) {
             let mut link = link_message(name);
             link.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Dummy)]));
-            kernel
-                .request_with_ack(
-                    "add",
-                    &object,
-                    RouteNetlinkMessage::NewLink(link),
-                    REQUEST_FLAGS | NLM_F_CREATE | NLM_F_EXCL,
-                )
-                .await?;
+            kernel.add_link(&object, link).await?;
         }
         for (key, value) in [("addr_gen_mode", 1), ("disable_ipv6", 0)] {
             let setting = Sysctl(format!("net/ipv6/conf/{name}/{key}"));
@@ -261,22 +232,12 @@ impl Device {
     ) -> Result<(), KernelError> {
         let mut lifetimes = AddressCacheInfo::default();
         (lifetimes.ifa_valid, lifetimes.ifa_preferred) = (self.lifetime_secs, self.lifetime_secs);
-        let mut message = match address {
-            IpAddr::V4(address) => {
-                AddressMessageBuilder::<Ipv4Addr>::new().ifindex(index).address(address, 32).build()
-            }
-            IpAddr::V6(address) => {
-                // Deprecated, so that this machine's own connections do not use it as their source (RFC 6724 §5, rule
-                // 3).
-                lifetimes.ifa_preferred = 0;
-                let mut message = AddressMessageBuilder::<Ipv6Addr>::new()
-                    .ifindex(index)
-                    .address(address, 128)
-                    .build();
-                message.header.flags |= AddressHeaderFlags::NoDad;
-                message
-            }
-        };
+        let mut message = host_address_message(index, address);
+        if address.is_ipv6() {
+            // Deprecated, so that this machine's own connections do not use it as their source (RFC 6724 §5, rule 3).
+            lifetimes.ifa_preferred = 0;
+            message.header.flags |= AddressHeaderFlags::NoDad;
+        }
         if is_frr_10_layout && self == SPARE && address.is_ipv4() {
             message.attributes = vec![
                 AddressAttribute::Local(DUMMY_ADDRESS.into()),
@@ -289,13 +250,7 @@ impl Device {
         ]);
         let (object, request) =
             (format!("{address} on {}", self.name), RouteNetlinkMessage::NewAddress(message));
-        kernel
-            .request_with_ack(
-                "add address",
-                &object,
-                request,
-                REQUEST_FLAGS | NLM_F_CREATE | NLM_F_REPLACE,
-            )
-            .await
+        let flags = REQUEST_FLAGS | NLM_F_CREATE | NLM_F_REPLACE;
+        kernel.request_with_ack("add address", &object, request, flags).await
     }
 }

@@ -9,11 +9,11 @@ use lvsmesh_core::kernel_diff::forwarding::DUMMY;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{
-    InfoData, InfoKind, InfoMacVlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage, MacVlanMode,
+    InfoData, InfoKind, InfoMacVlan, LinkAttribute, LinkFlags, LinkInfo, MacVlanMode,
 };
 use netlink_packet_route::tc::{TcAttribute, TcHandle, TcMessage};
 
-use crate::address::Addresses;
+use crate::address::{Addresses, link_message};
 use crate::error::KernelError;
 use crate::{Errno, sysctl};
 
@@ -58,11 +58,7 @@ impl Device {
             LinkAttribute::Address(self.mac.to_vec()),
             LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::MacVlan), LinkInfo::Data(mode)]),
         ]);
-        ignore_eexist(
-            kernel
-                .request_with_ack("add", &object, RouteNetlinkMessage::NewLink(link), CREATE_FLAGS)
-                .await,
-        )?;
+        ignore_eexist(kernel.add_link(&object, link).await)?;
         let index = nix::net::if_::if_nametoindex(name.as_str());
         let index = index.map_err(|errno| KernelError::refused("find", object.clone(), errno))?;
         let mut qdisc = TcMessage::with_index(index.cast_signed());
@@ -127,15 +123,7 @@ pub(crate) fn parent_index(name: &str) -> Option<u32> {
 pub async fn remove_others(kernel: &Addresses, kept: &[Device]) -> Result<(), KernelError> {
     for name in kernel.links().await?.into_keys().filter(|name| name.starts_with(PREFIX)) {
         if kept.iter().all(|device| device.name() != name) {
-            let request = RouteNetlinkMessage::DelLink(link_message(&name));
-            kernel
-                .request_with_ack(
-                    "remove",
-                    &format!("macvlan device {name}"),
-                    request,
-                    REQUEST_FLAGS,
-                )
-                .await?;
+            kernel.remove_link(&format!("macvlan device {name}"), &name).await?;
         }
     }
     Ok(())
@@ -149,12 +137,6 @@ pub fn foreign_interfaces(mac: [u8; 6]) -> Vec<String> {
         .map(|it| it.interface_name)
         .filter(|name| !name.starts_with(PREFIX))
         .collect()
-}
-
-pub(crate) fn link_message(name: &str) -> LinkMessage {
-    let mut message = LinkMessage::default();
-    message.attributes.push(LinkAttribute::IfName(name.to_owned()));
-    message
 }
 
 fn ignore_eexist(outcome: Result<(), KernelError>) -> Result<(), KernelError> {

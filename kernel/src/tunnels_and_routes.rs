@@ -19,7 +19,7 @@ use netlink_packet_route::route::{
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RulePortRange};
 use netlink_packet_route::{AddressFamily, IpProtocol, RouteNetlinkMessage};
 
-use crate::address::Addresses;
+use crate::address::{Addresses, link_message};
 use crate::error::{KernelError, describe_path_action};
 use crate::{PROTOCOL_MARK, fou};
 
@@ -92,12 +92,6 @@ pub(crate) async fn perform_path_action(
         }
     };
     addresses.request_with_ack(operation, &object, request, flags).await
-}
-
-fn link_message(name: &str) -> LinkMessage {
-    let mut message = LinkMessage::default();
-    message.attributes.push(LinkAttribute::IfName(name.to_owned()));
-    message
 }
 
 fn set_alias_and_up_message(name: &str) -> LinkMessage {
