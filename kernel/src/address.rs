@@ -387,7 +387,7 @@ pub(crate) fn host_address_message(index: u32, address: IpAddr) -> AddressMessag
 
 /// Returns the interface's own address. That is `IFA_LOCAL`, which differs from `IFA_ADDRESS` on point-to-point links.
 /// IPv6 may have only `IFA_ADDRESS`.
-fn local_address(message: &AddressMessage) -> Option<IpAddr> {
+pub(crate) fn local_address(message: &AddressMessage) -> Option<IpAddr> {
     let mut fallback = None;
     for attribute in &message.attributes {
         if let AddressAttribute::Local(address) = attribute {

@@ -18,7 +18,7 @@ use libc::NETLINK_ROUTE;
 use netlink_packet_core::{
     Emitable as _, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
 };
-use netlink_packet_route::address::{AddressAttribute, AddressMessage};
+use netlink_packet_route::address::AddressMessage;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
@@ -99,7 +99,7 @@ fn look_up_route(
     Some((index?, gateway_of(&route.attributes)))
 }
 
-fn route_request(from: Option<IpAddr>, to: IpAddr) -> RouteMessage {
+pub(crate) fn route_request(from: Option<IpAddr>, to: IpAddr) -> RouteMessage {
     let mut request = RouteMessage::default();
     request.header.address_family =
         if to.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
@@ -115,13 +115,26 @@ fn query_route(socket: &Socket, request: RouteMessage) -> Option<RouteMessage> {
     if let RouteNetlinkMessage::NewRoute(route) = response { Some(route) } else { None }
 }
 
-fn gateway_of(attributes: &[RouteAttribute]) -> Option<IpAddr> {
+pub(crate) fn gateway_of(attributes: &[RouteAttribute]) -> Option<IpAddr> {
     attributes.iter().find_map(|attribute| {
         if let RouteAttribute::Gateway(hop) = attribute { ip_address_of(hop) } else { None }
     })
 }
 
-fn ip_address_of(address: &RouteAddress) -> Option<IpAddr> {
+/// Returns the indexes of the interfaces of all of a route's next hops.
+fn interfaces_of(route: &RouteMessage) -> Vec<u32> {
+    let mut indexes = Vec::new();
+    for attribute in &route.attributes {
+        if let RouteAttribute::Oif(index) = attribute {
+            indexes.push(*index);
+        } else if let RouteAttribute::MultiPath(hops) = attribute {
+            indexes.extend(hops.iter().map(|hop| hop.interface_index));
+        }
+    }
+    indexes
+}
+
+pub(crate) fn ip_address_of(address: &RouteAddress) -> Option<IpAddr> {
     if let RouteAddress::Inet(address) = *address {
         Some(address.into())
     } else if let RouteAddress::Inet6(address) = *address {
@@ -154,17 +167,10 @@ fn hardware_address(link: &LinkMessage) -> Option<[u8; 6]> {
     })
 }
 
-/// Prefers `IFA_LOCAL`, because `IFA_ADDRESS` is the peer's address on a point-to-point link.
+/// Returns the interface's own address with the prefix length that lvsmesh reports for it.
 fn local_address(message: &AddressMessage) -> Option<IpNet> {
-    let (mut local, mut address) = (None, None);
-    for attribute in &message.attributes {
-        if let AddressAttribute::Local(ip) = attribute {
-            local = Some(*ip);
-        } else if let AddressAttribute::Address(ip) = attribute {
-            address = Some(*ip);
-        }
-    }
-    IpNet::new(local.or(address)?, prefixed_vips::reported_prefix_len(message)).ok()
+    let address = crate::address::local_address(message)?;
+    IpNet::new(address, prefixed_vips::reported_prefix_len(message)).ok()
 }
 
 /// Sends a request and returns its response, or all responses if `dump_flag` is `NLM_F_DUMP`.

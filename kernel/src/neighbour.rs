@@ -7,12 +7,13 @@ use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST};
 use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
-use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
+use netlink_packet_route::route::{RouteAddress, RouteAttribute};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use tokio::time::sleep;
 
 use crate::address::Addresses;
 use crate::error::{Errno, KernelError};
+use crate::interface::route_request;
 
 /// Interval between reads of the neighbour entry during resolution.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -78,11 +79,7 @@ async fn look_up_route(
     operation: &'static str,
     destination: Ipv6Addr,
 ) -> Result<Option<(u32, Ipv6Addr)>, KernelError> {
-    let mut request = RouteMessage::default();
-    request.header.address_family = AddressFamily::Inet6;
-    request.header.destination_prefix_length = 128;
-    request.attributes.push(RouteAttribute::Destination(RouteAddress::Inet6(destination)));
-    let request = RouteNetlinkMessage::GetRoute(request);
+    let request = RouteNetlinkMessage::GetRoute(route_request(None, destination.into()));
     let responses = addresses.query(operation, &destination.to_string(), request).await?;
     Ok(responses.iter().find_map(|response| {
         let RouteNetlinkMessage::NewRoute(route) = response else { return None };

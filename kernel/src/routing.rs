@@ -11,13 +11,14 @@ use ipnet::IpNet;
 use lvsmesh_core::model::{VipRoute, VipRule};
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST};
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteFlags, RouteMessage, RouteProtocol, RouteScope, RouteType,
+    RouteAttribute, RouteFlags, RouteMessage, RouteProtocol, RouteScope, RouteType,
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
 use crate::address::{Addresses, Link};
 use crate::error::KernelError;
+use crate::interface::ip_address_of;
 use lvsmesh_core::error_chain::chain;
 
 /// `proto 77` in `ip route` and `ip rule`: one above [`crate::PROTOCOL_MARK`].
@@ -125,13 +126,6 @@ fn network_or_unspecified(
     IpNet::new(address.unwrap_or(any), prefix_len).ok()
 }
 
-fn to_ip_addr(address: &RouteAddress) -> Option<IpAddr> {
-    if let RouteAddress::Inet(address) = address {
-        return Some((*address).into());
-    }
-    if let RouteAddress::Inet6(address) = address { Some((*address).into()) } else { None }
-}
-
 fn route_message(route: &VipRoute, links: &BTreeMap<String, Link>) -> RouteMessage {
     let mut message = RouteMessage::default();
     let header = &mut message.header;
@@ -168,11 +162,11 @@ fn parse_marked_route(message: &RouteMessage, links: &BTreeMap<String, Link>) ->
     route.onlink = header.flags.contains(RouteFlags::OnLink);
     for attribute in &message.attributes {
         if let RouteAttribute::Destination(address) = attribute {
-            route.to = to_network(to_ip_addr(address))?;
+            route.to = to_network(ip_address_of(address))?;
         } else if let RouteAttribute::Gateway(address) = attribute {
-            route.via = to_ip_addr(address);
+            route.via = ip_address_of(address);
         } else if let RouteAttribute::PrefSource(address) = attribute {
-            route.source = to_ip_addr(address);
+            route.source = ip_address_of(address);
         } else if let RouteAttribute::Oif(index) = attribute {
             route.interface =
                 links.values().find(|link| link.index == *index).map(|link| link.name.clone());

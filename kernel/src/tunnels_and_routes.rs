@@ -21,6 +21,7 @@ use netlink_packet_route::{AddressFamily, IpProtocol, RouteNetlinkMessage};
 
 use crate::address::{Addresses, link_message};
 use crate::error::{KernelError, describe_path_action};
+use crate::interface::gateway_of;
 use crate::{PROTOCOL_MARK, fou};
 
 /// The alias (`IFLA_IFALIAS`) that marks the devices that lvsmesh creates.
@@ -384,14 +385,10 @@ async fn list_routes(
 /// Parses a default route through a gateway in one of lvsmesh's tables. The flag is whether it has lvsmesh's protocol
 /// mark.
 fn parse_route(message: &RouteMessage) -> Option<(Route, bool)> {
-    let mut gateway = None;
+    let gateway = gateway_of(&message.attributes);
     let mut table = u32::from(message.header.table);
     for attribute in &message.attributes {
-        if let RouteAttribute::Gateway(RouteAddress::Inet(address)) = attribute {
-            gateway = Some(IpAddr::from(*address));
-        } else if let RouteAttribute::Gateway(RouteAddress::Inet6(address)) = attribute {
-            gateway = Some(IpAddr::from(*address));
-        } else if let RouteAttribute::Table(value) = attribute {
+        if let RouteAttribute::Table(value) = attribute {
             table = *value;
         }
     }

@@ -14,7 +14,7 @@ use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use netlink_sys::Socket;
 use nix::net::if_::if_indextoname;
 
-use super::exchange;
+use super::{exchange, interfaces_of};
 use crate::PROTOCOL_MARK;
 use crate::routing::ROUTE_PROTOCOL;
 
@@ -74,18 +74,6 @@ fn is_autoconfigured(address: &AddressMessage) -> bool {
         let AddressAttribute::Flags(flags) = attribute else { return false };
         flags.contains(AddressFlags::ManageTempAddr)
     })
-}
-
-fn interfaces_of(route: &RouteMessage) -> Vec<u32> {
-    let mut indexes = Vec::new();
-    for attribute in &route.attributes {
-        if let RouteAttribute::Oif(index) = attribute {
-            indexes.push(*index);
-        } else if let RouteAttribute::MultiPath(hops) = attribute {
-            indexes.extend(hops.iter().map(|hop| hop.interface_index));
-        }
-    }
-    indexes
 }
 
 fn names(indexes: BTreeSet<u32>) -> BTreeSet<String> {

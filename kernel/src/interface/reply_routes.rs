@@ -9,11 +9,11 @@ use ipnet::IpNet;
 use libc::NETLINK_ROUTE;
 use lvsmesh_core::kernel_diff::Address;
 use lvsmesh_core::kernel_diff::ip_forwarding::{Family, NatReplies, RouteInterfaces};
-use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteType};
+use netlink_packet_route::route::{RouteFlags, RouteType};
 use netlink_sys::Socket;
 use nix::net::if_::{if_indextoname, if_nametoindex};
 
-use super::{query_route, route_request};
+use super::{interfaces_of, query_route, route_request};
 use crate::macvlan;
 
 /// How many known destinations one call looks up again. New ones are looked up at once.
@@ -87,13 +87,5 @@ fn matching_route(socket: &Socket, address: IpAddr) -> Option<Route> {
     if route.header.kind != RouteType::Unicast {
         return Some((destination, Vec::new()));
     }
-    let mut indexes = Vec::new();
-    for attribute in &route.attributes {
-        if let RouteAttribute::Oif(index) = attribute {
-            indexes.push(*index);
-        } else if let RouteAttribute::MultiPath(hops) = attribute {
-            indexes.extend(hops.iter().map(|hop| hop.interface_index));
-        }
-    }
-    Some((destination, indexes))
+    Some((destination, interfaces_of(&route)))
 }
