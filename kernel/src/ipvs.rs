@@ -279,28 +279,6 @@ impl Ipvs {
         self.perform(&TableAction::AddService(key, spec.clone()).into()).await
     }
 
-    /// Replaces all of a service's settings. Existing connections are kept.
-    ///
-    /// # Errors
-    ///
-    /// `ESRCH` if there is no such service, otherwise as for [`add_service`](Self::add_service).
-    pub async fn set_service(
-        &mut self,
-        key: ServiceKey,
-        spec: &ServiceSpec,
-    ) -> Result<(), KernelError> {
-        self.perform(&TableAction::SetService(key, spec.clone()).into()).await
-    }
-
-    /// Removes a service and its destinations.
-    ///
-    /// # Errors
-    ///
-    /// `ESRCH` if there is no such service.
-    pub async fn remove_service(&mut self, key: ServiceKey) -> Result<(), KernelError> {
-        self.perform(&TableAction::RemoveService(key).into()).await
-    }
-
     /// Performs one IPVS action.
     ///
     /// # Errors

@@ -82,24 +82,15 @@ impl PreparedAddress {
     /// source (RFC 6724 §5, rule 3), because replies could reach a later holder.
     #[must_use]
     pub fn new(ifindex: u32, address: impl Into<IpAddr>, lifetime: Duration) -> Self {
-        Self::with_label(ifindex, address.into(), lifetime, None)
+        let address: IpAddr = address.into();
+        Self::with_prefix(ifindex, address.into(), lifetime, None)
     }
 
-    /// Like [`Self::new`], and gives an IPv4 address a label of up to 15 bytes. Other labels are not sent.
+    /// Like [`Self::new`], with any prefix length. The kernel treats each length as a separate IPv4 address.
     ///
-    /// The kernel sets the label only when it creates the address (`inet_rtm_newaddr`, net/ipv4/devinet.c). The release
-    /// request deletes the address whatever its label is.
-    #[must_use]
-    pub(crate) fn with_label(
-        ifindex: u32,
-        address: IpAddr,
-        lifetime: Duration,
-        label: Option<&str>,
-    ) -> Self {
-        Self::with_prefix(ifindex, address.into(), lifetime, label)
-    }
-
-    /// Like `with_label`, with any prefix length. The kernel treats each length as a separate IPv4 address.
+    /// An IPv4 address gets a label of up to 15 bytes. Other labels are not sent. The kernel sets the label only when
+    /// it creates the address (`inet_rtm_newaddr`, net/ipv4/devinet.c). The release request deletes the address
+    /// whatever its label is.
     #[must_use]
     pub fn with_prefix(
         ifindex: u32,
