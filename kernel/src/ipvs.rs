@@ -15,8 +15,7 @@ pub use connections::{Connection, Connections};
 use consistent_dump::dump_consistently;
 pub use lvsmesh_core::kernel_diff::ipvs_settings::Timeouts;
 use lvsmesh_core::kernel_diff::{
-    Action, Counters, Destination, GlobalsAction, ServiceKey, ServiceSpec, Table, TableAction,
-    VirtualService,
+    Action, Counters, GlobalsAction, ServiceKey, ServiceSpec, Table, TableAction, VirtualService,
 };
 pub use lvsmesh_core::kernel_diff::{SyncDaemon, SyncRole};
 use nix::errno::Errno;
@@ -108,20 +107,21 @@ impl Ipvs {
     ///
     /// If the request fails or times out. After `ENOENT` the module has been unloaded, so open a new connection.
     pub async fn info(&mut self) -> Result<Info, KernelError> {
-        const OPERATION: &str = "read";
-        const OBJECT: &str = "IPVS information";
+        self.read_single(Command::GetInfo, "IPVS information", codec::decode_info).await
+    }
 
-        let request = self.build_request(Command::GetInfo, Attributes::new());
-        let responses =
-            self.socket.query(&request).await.map_err(|f| to_kernel_error(OPERATION, OBJECT, f))?;
-        match responses.first() {
-            Some(response) => codec::decode_info(response)
-                .map_err(|f| to_kernel_error(OPERATION, OBJECT, f.into())),
-            None => {
-                let detail = Failure::Malformed("it is empty".into());
-                Err(to_kernel_error(OPERATION, OBJECT, detail))
-            }
-        }
+    /// Sends a command without attributes, and decodes its only response.
+    async fn read_single<T>(
+        &mut self,
+        command: Command,
+        object: &str,
+        decode: fn(&Attributes) -> Result<T, Malformed>,
+    ) -> Result<T, KernelError> {
+        let to_error = |failure: Failure| to_kernel_error("read", object, failure);
+        let request = self.build_request(command, Attributes::new());
+        let responses = self.socket.query(&request).await.map_err(to_error)?;
+        let empty = || to_error(Failure::Malformed("it is empty".into()));
+        decode(responses.first().ok_or_else(empty)?).map_err(|malformed| to_error(malformed.into()))
     }
 
     /// Lists all services with their destinations and counters. Dumps the services, then each service's destinations.
@@ -137,8 +137,7 @@ impl Ipvs {
         let services = self.services_with_statistics().await?;
         for (key, (spec, statistics)) in services {
             listing.services.insert(key, statistics);
-            let destinations = self.list_destinations(key, &mut listing).await?;
-            listing.table.insert(key, VirtualService { spec, destinations, resting: [].into() });
+            self.list_destinations(key, spec, &mut listing).await?;
         }
         Ok(listing)
     }
@@ -201,22 +200,14 @@ impl Ipvs {
                 Err(failure) => return Err(to_kernel_error("read", &object, failure)),
             };
             let service = responses.first().map(codec::decode_service).transpose();
-            match service
-                .map_err(|malformed| to_kernel_error("read", &object, malformed.into()))?
-                .flatten()
-            {
-                Some((_, spec, statistics)) => {
-                    listing.services.insert(key, statistics);
-                    let destinations = self.list_destinations(key, &mut listing).await?;
-                    listing
-                        .table
-                        .insert(key, VirtualService { spec, destinations, resting: [].into() });
-                }
-                None => {
-                    let detail = Failure::Malformed("the response contains no service".into());
-                    return Err(to_kernel_error("read", &object, detail));
-                }
-            }
+            let service =
+                service.map_err(|malformed| to_kernel_error("read", &object, malformed.into()))?;
+            let Some((_, spec, statistics)) = service.flatten() else {
+                let detail = Failure::Malformed("the response contains no service".into());
+                return Err(to_kernel_error("read", &object, detail));
+            };
+            listing.services.insert(key, statistics);
+            self.list_destinations(key, spec, &mut listing).await?;
         }
         Ok(listing)
     }
@@ -241,11 +232,13 @@ impl Ipvs {
         order.map_err(|malformed| to_kernel_error(LIST, OBJECT, malformed.into()))
     }
 
+    /// Reads a service's destinations, and adds the service with them to `listing`.
     async fn list_destinations(
         &mut self,
         key: ServiceKey,
+        spec: ServiceSpec,
         listing: &mut Listing,
-    ) -> Result<BTreeMap<SocketAddr, Destination>, KernelError> {
+    ) -> Result<(), KernelError> {
         const OBJECT: &str = "IPVS destinations";
 
         let request = self.build_request(Command::GetDest, codec::encode_service(key, None));
@@ -262,7 +255,8 @@ impl Ipvs {
             listing.counters.insert((key, real), counters);
             listing.destinations.insert((key, real), statistics);
         }
-        Ok(destinations)
+        listing.table.insert(key, VirtualService { spec, destinations, resting: [].into() });
+        Ok(())
     }
 
     /// Adds a service.

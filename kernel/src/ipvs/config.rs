@@ -4,7 +4,6 @@ use lvsmesh_core::kernel_diff::ipvs_settings::Timeouts;
 use lvsmesh_core::kernel_diff::{ServiceKey, SyncDaemon, SyncRole};
 
 use super::codec::{self, Attributes, config as layout};
-use super::socket::Failure;
 use super::{Command, Ipvs, to_kernel_error};
 use crate::error::{KernelError, ServiceLabel};
 
@@ -15,20 +14,7 @@ impl Ipvs {
     ///
     /// If the request fails or times out. After `ENOENT` the module has been unloaded, so open a new connection.
     pub async fn timeouts(&mut self) -> Result<Timeouts, KernelError> {
-        const OPERATION: &str = "read";
-        const OBJECT: &str = "IPVS timeouts";
-
-        let request = self.build_request(Command::GetConfig, Attributes::new());
-        let responses =
-            self.socket.query(&request).await.map_err(|f| to_kernel_error(OPERATION, OBJECT, f))?;
-        match responses.first() {
-            Some(response) => layout::decode_timeouts(response)
-                .map_err(|f| to_kernel_error(OPERATION, OBJECT, f.into())),
-            None => {
-                let detail = Failure::Malformed("it is empty".into());
-                Err(to_kernel_error(OPERATION, OBJECT, detail))
-            }
-        }
+        self.read_single(Command::GetConfig, "IPVS timeouts", layout::decode_timeouts).await
     }
 
     /// Sets this network namespace's connection timeouts. They apply at a connection's next state change. A value of 0

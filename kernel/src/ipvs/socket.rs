@@ -97,19 +97,15 @@ impl Socket {
 
     /// Sends a request and returns the responses. The list is empty if the kernel sends only an ACK.
     pub(super) async fn query(&mut self, request: &Request) -> Result<Vec<Attributes>, Failure> {
-        match self.send_and_read_response(request, NLM_F_REQUEST | NLM_F_ACK).await? {
-            Response::Complete(dump) => Ok(dump.entries),
-            Response::Interrupted => Err(Failure::InconsistentDump),
-        }
+        Ok(self.send_and_read_response(request, NLM_F_REQUEST | NLM_F_ACK).await?.entries)
     }
 
     /// Sends a dump request, and retries if the dump is interrupted or a response is lost.
     pub(super) async fn dump(&mut self, request: &Request) -> Result<Dump, Failure> {
         for _ in 0..MAX_DUMP_ATTEMPTS {
             match self.send_and_read_response(request, NLM_F_REQUEST | NLM_F_DUMP).await {
-                Ok(Response::Complete(complete)) => return Ok(complete),
-                Ok(Response::Interrupted) | Err(Failure::Errno(Errno::ENOBUFS)) => {}
-                Err(failure) => return Err(failure),
+                Err(Failure::InconsistentDump | Failure::Errno(Errno::ENOBUFS)) => {}
+                outcome => return outcome,
             }
         }
         Err(Failure::InconsistentDump)
@@ -170,7 +166,7 @@ impl Socket {
         &mut self,
         request: &Request,
         flags: u16,
-    ) -> Result<Response, Failure> {
+    ) -> Result<Dump, Failure> {
         self.sequence = self.sequence.wrapping_add(1);
         let mut datagram = Vec::new();
         append_request(&mut datagram, request, flags, self.sequence);
@@ -182,7 +178,7 @@ impl Socket {
     }
 
     /// Reads the complete response to the current sequence number.
-    async fn read_response(&mut self) -> Result<Response, Failure> {
+    async fn read_response(&mut self) -> Result<Dump, Failure> {
         let mut dump = Dump { entries: Vec::new(), datagram_count: 0 };
         let mut interrupted = false;
         loop {
@@ -202,12 +198,11 @@ impl Socket {
                         if let Some(errno) = parse_error_code(payload)? {
                             return Err(Failure::Errno(errno));
                         }
-                        return Ok(if interrupted {
-                            Response::Interrupted
-                        } else {
-                            dump.datagram_count += usize::from(dump.entries.len() > previous_len);
-                            Response::Complete(dump)
-                        });
+                        if interrupted {
+                            return Err(Failure::InconsistentDump);
+                        }
+                        dump.datagram_count += usize::from(dump.entries.len() > previous_len);
+                        return Ok(dump);
                     }
                     _ => match payload.get(GENL_HEADER_LEN..) {
                         Some(bytes) => dump.entries.push(bytes.into()),
@@ -234,11 +229,6 @@ impl Socket {
         }
         received
     }
-}
-
-enum Response {
-    Complete(Dump),
-    Interrupted,
 }
 
 fn append_request(datagram: &mut Vec<u8>, request: &Request, flags: u16, sequence: u32) {
