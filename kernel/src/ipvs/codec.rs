@@ -277,13 +277,11 @@ fn decode_method(destination: &Fields) -> Result<Method, Malformed> {
 fn decode_encapsulation(destination: &Fields) -> Result<Encapsulation, Malformed> {
     let Some(kind) = destination.get(DEST_TUN_TYPE) else { return Ok(Encapsulation::Ipip) };
     let [kind] = to_array(kind, "IPVS_DEST_ATTR_TUN_TYPE")?;
-    let checksum = match destination.get(DEST_TUN_FLAGS) {
-        None => TunnelChecksum::None,
-        Some(bytes) => match u16::from_ne_bytes(to_array(bytes, "IPVS_DEST_ATTR_TUN_FLAGS")?) {
-            flags if flags & TUNNEL_REMCSUM != 0 => TunnelChecksum::Remcsum,
-            flags if flags & TUNNEL_CSUM != 0 => TunnelChecksum::Csum,
-            _ => TunnelChecksum::None,
-        },
+    let flags = destination.array_or_zero(DEST_TUN_FLAGS, "IPVS_DEST_ATTR_TUN_FLAGS")?;
+    let checksum = match u16::from_ne_bytes(flags) {
+        flags if flags & TUNNEL_REMCSUM != 0 => TunnelChecksum::Remcsum,
+        flags if flags & TUNNEL_CSUM != 0 => TunnelChecksum::Csum,
+        _ => TunnelChecksum::None,
     };
     match kind {
         TUNNEL_IPIP => Ok(Encapsulation::Ipip),
@@ -427,6 +425,11 @@ impl<'a> Fields<'a> {
 
     fn require(&self, kind: u16, name: &str) -> Result<&'a [u8], Malformed> {
         self.get(kind).ok_or_else(|| Malformed(format!("{name} is missing")))
+    }
+
+    /// Returns a value of `N` bytes, which are all 0 if the attribute is absent.
+    fn array_or_zero<const N: usize>(&self, kind: u16, name: &str) -> Result<[u8; N], Malformed> {
+        self.get(kind).map_or(Ok([0; N]), |bytes| to_array(bytes, name))
     }
 
     pub(super) fn u16(&self, kind: u16, name: &str) -> Result<u16, Malformed> {

@@ -38,10 +38,7 @@ pub(in crate::ipvs) fn encode_timeouts(timeouts: Timeouts) -> Attributes {
 /// protocol's timeouts, which decode as 0.
 pub(in crate::ipvs) fn decode_timeouts(response: &Attributes) -> Result<Timeouts, Malformed> {
     let fields = Fields::parse(response.as_bytes(), "the response")?;
-    let read_seconds = |kind, name| match fields.get(kind) {
-        Some(bytes) => Ok(u32::from_ne_bytes(to_array(bytes, name)?)),
-        None => Ok(0),
-    };
+    let read_seconds = |kind, name| fields.array_or_zero(kind, name).map(u32::from_ne_bytes);
     Ok(Timeouts {
         tcp: read_seconds(CMD_ATTR_TIMEOUT_TCP, "IPVS_CMD_ATTR_TIMEOUT_TCP")?,
         tcp_fin: read_seconds(CMD_ATTR_TIMEOUT_TCP_FIN, "IPVS_CMD_ATTR_TIMEOUT_TCP_FIN")?,
@@ -87,10 +84,7 @@ pub(in crate::ipvs) fn encode_role(role: SyncRole) -> Attributes {
 /// Decodes a sync daemon from a response to `IPVS_CMD_GET_DAEMON`.
 pub(in crate::ipvs) fn decode_daemon(response: &Attributes) -> Result<SyncDaemon, Malformed> {
     let fields = Fields::parse_nested(response, CMD_ATTR_DAEMON, "IPVS_CMD_ATTR_DAEMON")?;
-    let read_u16 = |kind, name| match fields.get(kind) {
-        Some(bytes) => Ok(u16::from_ne_bytes(to_array(bytes, name)?)),
-        None => Ok(0),
-    };
+    let read_u16 = |kind, name| fields.array_or_zero(kind, name).map(u16::from_ne_bytes);
     Ok(SyncDaemon {
         role: match fields.u32(DAEMON_STATE, "IPVS_DAEMON_ATTR_STATE")? {
             1 => SyncRole::Master,
@@ -104,10 +98,9 @@ pub(in crate::ipvs) fn decode_daemon(response: &Attributes) -> Result<SyncDaemon
         max_length: read_u16(DAEMON_SYNC_MAXLEN, "IPVS_DAEMON_ATTR_SYNC_MAXLEN")?,
         group: decode_multicast_group(&fields)?,
         port: read_u16(DAEMON_MCAST_PORT, "IPVS_DAEMON_ATTR_MCAST_PORT")?,
-        ttl: match fields.get(DAEMON_MCAST_TTL) {
-            Some(bytes) => u8::from_ne_bytes(to_array(bytes, "IPVS_DAEMON_ATTR_MCAST_TTL")?),
-            None => 0,
-        },
+        ttl: u8::from_ne_bytes(
+            fields.array_or_zero(DAEMON_MCAST_TTL, "IPVS_DAEMON_ATTR_MCAST_TTL")?,
+        ),
     })
 }
 
