@@ -393,13 +393,9 @@ impl Announced {
     }
 
     fn reason_for_service(&self, keys: &[ServiceKey]) -> Option<Reason> {
-        let is_ipv6 = |key: &ServiceKey| match key {
-            ServiceKey::Address { address, .. } => address.is_ipv6(),
-            ServiceKey::Mark { ipv6, .. } => *ipv6,
-        };
         match &self.by_family {
-            Some([ipv4, _]) if !keys.iter().any(is_ipv6) => ipv4.clone(),
-            Some([_, ipv6]) if keys.iter().all(is_ipv6) => ipv6.clone(),
+            Some([ipv4, _]) if !keys.iter().any(ServiceKey::is_ipv6) => ipv4.clone(),
+            Some([_, ipv6]) if keys.iter().all(ServiceKey::is_ipv6) => ipv6.clone(),
             _ => self.reason.clone(),
         }
     }

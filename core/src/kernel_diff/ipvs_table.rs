@@ -28,6 +28,15 @@ pub enum ServiceKey {
 }
 
 impl ServiceKey {
+    /// Returns whether the service is for IPv6.
+    #[must_use]
+    pub const fn is_ipv6(&self) -> bool {
+        match self {
+            Self::Address { address, .. } => address.is_ipv6(),
+            Self::Mark { ipv6, .. } => *ipv6,
+        }
+    }
+
     /// Returns the destination that a pool's real server has in this service: port 0 becomes the service's port.
     #[must_use]
     pub const fn destination(self, real_server: SocketAddr) -> SocketAddr {

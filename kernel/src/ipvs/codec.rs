@@ -211,10 +211,7 @@ pub(super) fn decode_destination(
     let ipv6 = match fields.get(DEST_ADDR_FAMILY) {
         Some(bytes) => is_ipv6(u16::from_ne_bytes(to_array(bytes, "IPVS_DEST_ATTR_ADDR_FAMILY")?))?,
         // Before Linux 3.18 a destination always had its service's address family.
-        None => match key {
-            ServiceKey::Address { address, .. } => address.is_ipv6(),
-            ServiceKey::Mark { ipv6, .. } => ipv6,
-        },
+        None => key.is_ipv6(),
     };
     let address = fields.require(DEST_ADDR, "IPVS_DEST_ATTR_ADDR")?;
     let real = SocketAddr::new(
@@ -296,11 +293,7 @@ fn decode_encapsulation(destination: &Fields) -> Result<Encapsulation, Malformed
 
 /// Encodes an IPv4 mask in network byte order, or an IPv6 prefix length in host byte order.
 fn encode_netmask(key: ServiceKey, netmask: u32) -> [u8; 4] {
-    let ipv6 = match key {
-        ServiceKey::Address { address, .. } => address.is_ipv6(),
-        ServiceKey::Mark { ipv6, .. } => ipv6,
-    };
-    if ipv6 { netmask.to_ne_bytes() } else { netmask.to_be_bytes() }
+    if key.is_ipv6() { netmask.to_ne_bytes() } else { netmask.to_be_bytes() }
 }
 
 fn address_family(ipv6: bool) -> u16 {
