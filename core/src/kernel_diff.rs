@@ -36,8 +36,8 @@ pub use conntrack::{
 pub(crate) use desired_kernel_state::DirectorSettings;
 pub use desired_kernel_state::{NodePlan, RealServerConfig};
 pub use diff::{
-    Failed, Plan, address_fault, address_faults, arp_fault, batches, blocks, diff, diff_within,
-    director_fault, real_server_fault, teardown,
+    Failed, Plan, address_faults, arp_fault, batches, blocks, diff, diff_within, director_fault,
+    real_server_fault, teardown,
 };
 pub use ipvs_settings::{Globals, SyncDaemon, SyncRole, Timeout};
 pub use ipvs_table::{

@@ -14,9 +14,7 @@ pub(crate) mod return_routes;
 mod tests;
 pub(crate) mod tunnels;
 
-pub use addresses_and_sysctls::{
-    address_fault, address_faults, arp_fault, director_fault, real_server_fault,
-};
+pub use addresses_and_sysctls::{address_faults, arp_fault, director_fault, real_server_fault};
 pub use operation_order::{Failed, Plan, batches, blocks};
 
 use super::conntrack::ConntrackRules;

@@ -135,16 +135,6 @@ pub fn director_fault(observed: &Observed, settings: &DirectorSettings) -> Optio
         .or_else(|| address_faults(observed, settings).into_values().next())
 }
 
-/// Returns why a director in responder mode cannot hold `vip` in particular, or `None` if it can.
-#[must_use]
-pub fn address_fault(
-    observed: &Observed,
-    settings: &DirectorSettings,
-    vip: IpAddr,
-) -> Option<String> {
-    address_faults(observed, settings).remove(&vip)
-}
-
 /// Returns the VIPs that a director in responder mode cannot hold, each with the reason.
 #[must_use]
 pub fn address_faults(
