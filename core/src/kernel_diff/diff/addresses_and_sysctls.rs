@@ -109,12 +109,8 @@ pub(crate) fn teardown(observed: &Observed, owned: &Owned, source: &str) -> Host
 #[must_use]
 pub fn real_server_fault(observed: &Observed, config: &RealServerConfig) -> Option<String> {
     for (name, &min) in &config.sysctls {
-        match observed.sysctls.get(name) {
-            None => return Some(format!("{name} cannot be read")),
-            Some(&value) if value < min => {
-                return Some(format!("{name} is {value}, must be at least {min}"));
-            }
-            Some(_) => {}
+        if let Some(fault) = sysctl_fault(observed, name, Want::AtLeast(min)) {
+            return Some(fault);
         }
     }
     let on_loopback = loopback_addresses(observed);
@@ -152,16 +148,16 @@ pub fn arp_fault(observed: &Observed, settings: &DirectorSettings) -> Option<Str
     if settings.addresses.is_empty() {
         return None;
     }
-    for (name, want) in settings.sysctls.iter().filter(|(name, _)| is_arp_sysctl(name)) {
-        match observed.sysctls.get(name) {
-            None => return Some(format!("{name} cannot be read")),
-            Some(&value) if !want.accepts(value) => {
-                return Some(format!("{name} is {value}, must be {want}"));
-            }
-            Some(_) => {}
-        }
-    }
-    None
+    let mut arp_settings = settings.sysctls.iter().filter(|(name, _)| is_arp_sysctl(name));
+    arp_settings.find_map(|(name, want)| sysctl_fault(observed, name, *want))
+}
+
+/// Returns why a sysctl is not as wanted, or `None` if it is.
+pub(super) fn sysctl_fault(observed: &Observed, name: &Sysctl, want: Want) -> Option<String> {
+    let Some(&value) = observed.sysctls.get(name) else {
+        return Some(format!("{name} cannot be read"));
+    };
+    (!want.accepts(value)).then(|| format!("{name} is {value}, must be {want}"))
 }
 
 fn diff_sysctls(

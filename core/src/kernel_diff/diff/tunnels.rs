@@ -1,8 +1,9 @@
 //! Diffs tunnel devices and GUE ports.
 
+use super::addresses_and_sysctls::sysctl_fault;
 use super::forwarding::{PathDiff, creation_reason, removal_op};
 use crate::kernel_diff::action::{HostAction, Op, PathAction};
-use crate::kernel_diff::addresses_and_sysctls::Address;
+use crate::kernel_diff::addresses_and_sysctls::{Address, Want};
 use crate::kernel_diff::forwarding::{DUMMY, ObservedPaths, OwnedPaths, Paths, link_sysctls};
 use crate::kernel_diff::observed_kernel_state::Observed;
 
@@ -142,12 +143,8 @@ pub(crate) fn tunnel_fault(observed: &Observed, desired: &Paths) -> Option<Strin
             ));
         }
         for (sysctl, value) in link_sysctls(tunnel) {
-            match observed.sysctls.get(&sysctl) {
-                None => return Some(format!("{sysctl} cannot be read")),
-                Some(current) if *current != value => {
-                    return Some(format!("{sysctl} is {current}, must be {value}"));
-                }
-                Some(_) => {}
+            if let Some(fault) = sysctl_fault(observed, &sysctl, Want::Exactly(value)) {
+                return Some(fault);
             }
         }
     }
