@@ -166,59 +166,37 @@ fn only_disables_fallback(observed: &ServiceSpec, desired: &ServiceSpec) -> bool
 }
 
 fn describe_spec_difference(observed: &ServiceSpec, desired: &ServiceSpec) -> String {
-    let mut differences = Differences::default();
-    differences.compare_field("scheduler", &observed.scheduler, &desired.scheduler);
-    differences.compare_field(
-        "flags",
-        &format!("{:#x}", observed.flags),
-        &format!("{:#x}", desired.flags),
-    );
-    differences.compare_field(
-        "timeout",
-        &format!("{} s", observed.timeout),
-        &format!("{} s", desired.timeout),
-    );
-    differences.compare_field(
-        "netmask",
-        &format!("{:#x}", observed.netmask),
-        &format!("{:#x}", desired.netmask),
-    );
-    differences.compare_field(
-        "engine",
-        persistence_engine_name(observed),
-        persistence_engine_name(desired),
-    );
-    differences.0.join("; ")
-}
-
-fn persistence_engine_name(spec: &ServiceSpec) -> &str {
-    spec.engine.as_deref().unwrap_or("none")
+    let fields = |spec: &ServiceSpec| {
+        [
+            ("scheduler", spec.scheduler.clone()),
+            ("flags", format!("{:#x}", spec.flags)),
+            ("timeout", format!("{} s", spec.timeout)),
+            ("netmask", format!("{:#x}", spec.netmask)),
+            ("engine", spec.engine.as_deref().unwrap_or("none").to_owned()),
+        ]
+    };
+    describe_differences(&fields(observed), &fields(desired))
 }
 
 fn describe_destination_difference(observed: Destination, desired: Destination) -> String {
-    let mut differences = Differences::default();
-    differences.compare_field("weight", &observed.weight.to_string(), &desired.weight.to_string());
-    differences.compare_field("method", &observed.method.to_string(), &desired.method.to_string());
-    differences.compare_field(
-        "upper threshold",
-        &observed.upper.to_string(),
-        &desired.upper.to_string(),
-    );
-    differences.compare_field(
-        "lower threshold",
-        &observed.lower.to_string(),
-        &desired.lower.to_string(),
-    );
-    differences.0.join("; ")
+    let fields = |destination: Destination| {
+        [
+            ("weight", destination.weight.to_string()),
+            ("method", destination.method.to_string()),
+            ("upper threshold", destination.upper.to_string()),
+            ("lower threshold", destination.lower.to_string()),
+        ]
+    };
+    describe_differences(&fields(observed), &fields(desired))
 }
 
-#[derive(Default)]
-struct Differences(Vec<String>);
-
-impl Differences {
-    fn compare_field(&mut self, field: &str, observed: &str, desired: &str) {
+/// Compares two lists of the same fields, each with its name and its value.
+fn describe_differences(observed: &[(&str, String)], desired: &[(&str, String)]) -> String {
+    let mut differences = Vec::new();
+    for ((field, observed), (_, desired)) in observed.iter().zip(desired) {
         if observed != desired {
-            self.0.push(format!("{field} is {observed}, should be {desired}"));
+            differences.push(format!("{field} is {observed}, should be {desired}"));
         }
     }
+    differences.join("; ")
 }
