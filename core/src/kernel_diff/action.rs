@@ -17,6 +17,12 @@ pub struct Op {
     pub reason: String,
 }
 
+impl Op {
+    pub(crate) fn new(action: impl Into<Action>, reason: impl Into<String>) -> Self {
+        Self { action: action.into(), reason: reason.into() }
+    }
+}
+
 /// One change to the kernel.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Action {

@@ -171,11 +171,9 @@ fn diff_sysctls(
         let recorded = owned.sysctls.get(name).copied();
         let record = match observed.sysctls.get(name).copied() {
             Some(value) if !want.accepts(value) => {
-                out.raises.push(Op {
-                    action: HostAction::SetSysctl { name: name.clone(), value: want.value() }
-                        .into(),
-                    reason: format!("is {value}, {source} needs {want}"),
-                });
+                let action = HostAction::SetSysctl { name: name.clone(), value: want.value() };
+                let reason = format!("is {value}, {source} needs {want}");
+                out.raises.push(Op::new(action, reason));
                 // Keep the first observed value for restoring, however often the sysctl is set again.
                 let before = recorded.map_or(value, |change| change.before);
                 Some(SettingChange { before, ours: want.value() })
@@ -198,14 +196,12 @@ fn diff_sysctls(
         match observed.sysctls.get(name).filter(|_| !is_kept) {
             Some(&value) if value == change.ours && value != change.before => {
                 out.record_sysctls.insert(name.clone(), change);
-                out.restores.push(Op {
-                    action: HostAction::SetSysctl { name: name.clone(), value: change.before }
-                        .into(),
-                    reason: format!(
-                        "was {} before lvsmesh raised it, not needed by {source}",
-                        change.before
-                    ),
-                });
+                let action = HostAction::SetSysctl { name: name.clone(), value: change.before };
+                let reason = format!(
+                    "was {} before lvsmesh raised it, not needed by {source}",
+                    change.before
+                );
+                out.restores.push(Op::new(action, reason));
             }
             // Another program has changed the value since, so leave it.
             Some(_) => {}
@@ -300,15 +296,13 @@ fn plan_vip_additions(
                     .push(format!("VIP {vip} is not added to {LOOPBACK}: {name} cannot be read"));
                 continue;
             }
-            out.additions.push(Op {
-                action: HostAction::AddAddress { interface: LOOPBACK.to_owned(), address: vip }
-                    .into(),
-                reason: if owned.addresses.contains(&entry) {
-                    "created by lvsmesh, but missing from the kernel".into()
-                } else {
-                    format!("a VIP that {purpose}, in {source}")
-                },
-            });
+            let action = HostAction::AddAddress { interface: LOOPBACK.to_owned(), address: vip };
+            let reason = if owned.addresses.contains(&entry) {
+                "created by lvsmesh, but missing from the kernel".into()
+            } else {
+                format!("a VIP that {purpose}, in {source}")
+            };
+            out.additions.push(Op::new(action, reason));
         }
         if !out.found.addresses.contains(&vip) {
             out.record_addresses.insert(entry.clone());
@@ -319,14 +313,12 @@ fn plan_vip_additions(
 
 fn plan_address_removal(out: &mut HostDiff, address: &Address, source: &str) {
     out.record_addresses.insert((address.interface.clone(), address.address));
-    out.removals.push(Op {
-        action: HostAction::RemoveAddress {
-            interface: address.interface.clone(),
-            address: address.address,
-        }
-        .into(),
-        reason: format!("created by lvsmesh, and not needed by {source}"),
-    });
+    let action = HostAction::RemoveAddress {
+        interface: address.interface.clone(),
+        address: address.address,
+    };
+    let reason = format!("created by lvsmesh, and not needed by {source}");
+    out.removals.push(Op::new(action, reason));
 }
 
 /// Whether lvsmesh created the address: it is a host address that is marked or in the ownership record, and

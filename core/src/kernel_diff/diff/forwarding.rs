@@ -27,5 +27,5 @@ pub(super) fn creation_reason(is_recorded: bool, source: &str) -> String {
 }
 
 pub(super) fn removal_op(action: PathAction, source: &str) -> Op {
-    Op { action: action.into(), reason: format!("created by lvsmesh, and not needed by {source}") }
+    Op::new(action, format!("created by lvsmesh, and not needed by {source}"))
 }

@@ -34,10 +34,9 @@ pub(super) fn correct(
             value != 0 && owned.sysctls.get(name).map_or(turns_on, |change| *change == FOUND_ON);
         let is_rewritten = turns_off && (is_site_setting || desired.contains_key(name));
         if is_rewritten {
-            out.restores.push(Op {
-                action: HostAction::SetSysctl { name: name.clone(), value: 1 }.into(),
-                reason: format!("must stay 1 when {global} is turned off"),
-            });
+            let action = HostAction::SetSysctl { name: name.clone(), value: 1 };
+            let reason = format!("must stay 1 when {global} is turned off");
+            out.restores.push(Op::new(action, reason));
         }
         if is_rewritten || (is_site_setting && desired.contains_key(&global)) {
             let change = if is_site_setting { FOUND_ON } else { TURNED_ON };

@@ -71,10 +71,8 @@ fn diff_timeouts(
         let record = if current == seconds {
             recorded
         } else {
-            out.timeouts.push(Op {
-                action: GlobalsAction::SetTimeout { which, seconds }.into(),
-                reason: format!("is {current} s, {source} needs {seconds} s"),
-            });
+            let reason = format!("is {current} s, {source} needs {seconds} s");
+            out.timeouts.push(Op::new(GlobalsAction::SetTimeout { which, seconds }, reason));
             let before = recorded.map_or(i64::from(current), |change| change.before);
             Some(SettingChange { before, ours: seconds.into() })
         };
@@ -93,10 +91,11 @@ fn diff_timeouts(
             && original > 0
         {
             out.record_timeouts.insert(which, change);
-            out.timeouts.push(Op {
-                action: GlobalsAction::SetTimeout { which, seconds: original }.into(),
-                reason: format!("restoring the previous value of {original} s, because {source} does not set this timeout"),
-            });
+            let action = GlobalsAction::SetTimeout { which, seconds: original };
+            let reason = format!(
+                "restoring the previous value of {original} s, because {source} does not set this timeout"
+            );
+            out.timeouts.push(Op::new(action, reason));
         }
     }
 }
@@ -138,13 +137,12 @@ fn diff_daemons(
             out.record_daemons.extend(
                 owned.daemons.iter().filter(|recorded| recorded.matches_running(daemon)).cloned(),
             );
-            out.stops.push(Op {
-                action: GlobalsAction::StopDaemon(daemon.role).into(),
-                reason: match desired.iter().find(|it| it.role == daemon.role).or(desired.first()) {
-                    Some(desired) => format!("it is {daemon}; {source} needs {desired}"),
-                    None => format!("{source} has no sync daemon"),
-                },
-            });
+            let reason = match desired.iter().find(|it| it.role == daemon.role).or(desired.first())
+            {
+                Some(desired) => format!("it is {daemon}; {source} needs {desired}"),
+                None => format!("{source} has no sync daemon"),
+            };
+            out.stops.push(Op::new(GlobalsAction::StopDaemon(daemon.role), reason));
         } else {
             foreign = Some(daemon);
         }
@@ -161,14 +159,12 @@ fn diff_daemons(
                 foreign.role
             ));
         } else if !is_running {
-            out.starts.push(Op {
-                action: GlobalsAction::StartDaemon(desired.clone()).into(),
-                reason: if owned.daemons.contains(desired) {
-                    "created by lvsmesh, but missing from the kernel".into()
-                } else {
-                    format!("{source} needs it")
-                },
-            });
+            let reason = if owned.daemons.contains(desired) {
+                "created by lvsmesh, but missing from the kernel".into()
+            } else {
+                format!("{source} needs it")
+            };
+            out.starts.push(Op::new(GlobalsAction::StartDaemon(desired.clone()), reason));
         }
     }
 }

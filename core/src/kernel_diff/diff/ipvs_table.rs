@@ -67,10 +67,8 @@ pub(crate) fn diff(
         None if owned.contains(&key) => {
             out.record.insert(key);
             out.settled.remove(&key);
-            out.removals.push(Op {
-                action: TableAction::RemoveService(key).into(),
-                reason: format!("created by lvsmesh, and not in the table of {source}"),
-            });
+            let reason = format!("created by lvsmesh, and not in the table of {source}");
+            out.removals.push(Op::new(TableAction::RemoveService(key), reason));
         }
         None => {
             out.foreign.insert(key);
@@ -121,10 +119,8 @@ fn diff_service(
             } else {
                 &mut out.services
             };
-            ops.push(Op {
-                action: TableAction::SetService(key, desired.spec.clone()).into(),
-                reason: describe_spec_difference(&observed.spec, &desired.spec),
-            });
+            let reason = describe_spec_difference(&observed.spec, &desired.spec);
+            ops.push(Op::new(TableAction::SetService(key, desired.spec.clone()), reason));
         }
         Some(_) => {}
     }
@@ -140,20 +136,16 @@ fn diff_service(
                 // active.
                 let ops =
                     if destination.weight > 0 { &mut out.additions } else { &mut out.reductions };
-                ops.push(Op {
-                    action: TableAction::SetDestination(key, address, destination).into(),
-                    reason: describe_destination_difference(observed, destination),
-                });
+                let reason = describe_destination_difference(observed, destination);
+                ops.push(Op::new(TableAction::SetDestination(key, address, destination), reason));
             }
             Some(_) => {}
         }
     }
     for &address in observed_destinations.keys().filter(|at| !desired.destinations.contains_key(at))
     {
-        out.reductions.push(Op {
-            action: TableAction::RemoveDestination(key, address).into(),
-            reason: format!("not in the table of {source}"),
-        });
+        let reason = format!("not in the table of {source}");
+        out.reductions.push(Op::new(TableAction::RemoveDestination(key, address), reason));
     }
 }
 

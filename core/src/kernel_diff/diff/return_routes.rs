@@ -62,10 +62,8 @@ pub(super) fn diff(
             continue;
         }
         if is_marked.is_none() {
-            out.prepare.push(Op {
-                action: PathAction::AddRoute(*route).into(),
-                reason: creation_reason(owned.routes.contains(route), source),
-            });
+            let reason = creation_reason(owned.routes.contains(route), source);
+            out.prepare.push(Op::new(PathAction::AddRoute(*route), reason));
         }
         out.record.routes.insert(*route);
         out.settled.routes.insert(*route);
@@ -76,10 +74,8 @@ pub(super) fn diff(
             continue;
         }
         if is_marked.is_none() {
-            out.prepare.push(Op {
-                action: PathAction::AddRule(*rule).into(),
-                reason: creation_reason(owned.rules.contains(rule), source),
-            });
+            let reason = creation_reason(owned.rules.contains(rule), source);
+            out.prepare.push(Op::new(PathAction::AddRule(*rule), reason));
         }
         out.record.rules.insert(*rule);
         out.settled.rules.insert(*rule);

@@ -69,18 +69,14 @@ pub(super) fn diff_tunnel_devices(
         let exists = match observed_devices.get(name) {
             Some(device) if device.tunnel == Some(desired_params) => {
                 if !device.up {
-                    device_ops.push(Op {
-                        action: PathAction::RaiseTunnel(name.clone()).into(),
-                        reason: format!("is down, {source} needs it"),
-                    });
+                    let reason = format!("is down, {source} needs it");
+                    device_ops.push(Op::new(PathAction::RaiseTunnel(name.clone()), reason));
                 }
                 true
             }
             Some(_) if is_owned(name) => {
-                out.prepare.push(Op {
-                    action: PathAction::RemoveTunnel(name.clone()).into(),
-                    reason: format!("created by lvsmesh, but differs from what {source} needs"),
-                });
+                let reason = format!("created by lvsmesh, but differs from what {source} needs");
+                out.prepare.push(Op::new(PathAction::RemoveTunnel(name.clone()), reason));
                 false
             }
             Some(_) => {
@@ -92,15 +88,14 @@ pub(super) fn diff_tunnel_devices(
             None => false,
         };
         if !exists {
-            device_ops.push(Op { action: PathAction::AddTunnel(*tunnel).into(), reason: reason() });
+            device_ops.push(Op::new(PathAction::AddTunnel(*tunnel), reason()));
         }
         out.record.tunnels.insert(name.clone());
         out.settled.tunnels.insert(name.clone());
         if tunnel.ipv4 && !(exists && has_dummy_address(observed, name)) {
-            addresses.push(Op {
-                action: HostAction::AddAddress { interface: name.clone(), address: DUMMY }.into(),
-                reason: "reverse-path checks fail on a device without any address".into(),
-            });
+            let action = HostAction::AddAddress { interface: name.clone(), address: DUMMY };
+            let reason = "reverse-path checks fail on a device without any address";
+            addresses.push(Op::new(action, reason));
         }
         for (sysctl, value) in link_sysctls(tunnel) {
             // A new device inherits its sysctls from `default`, whose values at that time are unknown.
