@@ -18,53 +18,37 @@ pub enum Loss {
 }
 
 /// The reason why losing a node would take VIPs down.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Outage {
     /// No other director can hold the VIPs.
+    #[error("no other director can hold the VIPs")]
     NoSuccessor,
     /// The possible successors cannot serve this VIP group.
+    #[error("no other director can serve VIP group {0}")]
     Unserved(String),
     /// No director can reach a majority of working voters.
+    #[error("no director would reach a majority of the voters")]
     NoMajority,
     /// The best successor has this fault.
+    #[error("the standby is not ready: {0}")]
     Unfit(String),
     /// The node may hold the VIPs alongside another holder, and serve clients that the other cannot reach.
+    #[error("it may be serving VIPs that the other directors cannot serve")]
     SecondHolder,
     /// The holder is about to get a lease, which it needs to hand over without a gap.
+    #[error("it has no lease to hand over yet; retry in a few seconds")]
     Electing,
     /// The successor has not shown yet that it reaches the network of this VIP group.
+    #[error("the standby has not shown yet that it reaches the network of VIP group {0}")]
     Untested(String),
     /// The successor has restarted, and cannot be elected yet.
+    #[error("the standby has just started and cannot vote yet; retry in a few seconds")]
     WaitingToVote,
     /// The holder is about to hand over, and no successor could be elected without this voter.
+    #[error(
+        "the holder is about to hand over, and the election needs this voter; retry in a few seconds"
+    )]
     HandingOver,
-}
-
-impl fmt::Display for Outage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoSuccessor => f.write_str("no other director can hold the VIPs"),
-            Self::Unserved(group) => write!(f, "no other director can serve VIP group {group}"),
-            Self::NoMajority => f.write_str("no director would reach a majority of the voters"),
-            Self::Electing => {
-                f.write_str("it has no lease to hand over yet; retry in a few seconds")
-            }
-            Self::Unfit(reason) => write!(f, "the standby is not ready: {reason}"),
-            Self::SecondHolder => {
-                f.write_str("it may be serving VIPs that the other directors cannot serve")
-            }
-            Self::Untested(group) => write!(
-                f,
-                "the standby has not shown yet that it reaches the network of VIP group {group}"
-            ),
-            Self::WaitingToVote => f.write_str(
-                "the standby has just started and cannot vote yet; retry in a few seconds",
-            ),
-            Self::HandingOver => f.write_str(
-                "the holder is about to hand over, and the election needs this voter; retry in a few seconds",
-            ),
-        }
-    }
 }
 
 /// An outage, and the failover set that has it.
