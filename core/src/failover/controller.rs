@@ -106,7 +106,7 @@ pub struct Controller {
 impl Controller {
     /// Creates the controller of a node that starts at `now` and runs its tracked items every `track_interval`.
     #[must_use]
-    pub const fn new(local_id: NodeId, track_interval: Duration, now: Mono) -> Self {
+    pub fn new(local_id: NodeId, track_interval: Duration, now: Mono) -> Self {
         Self {
             local_id,
             track_interval,

@@ -70,10 +70,7 @@ impl Paths {
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.tunnels.is_empty()
-            && self.ports.is_empty()
-            && self.rules.is_empty()
-            && self.routes.is_empty()
+        *self == Self::default()
     }
 
     /// Adds everything in `other`. If two tunnels have the same name, the existing `checksum` setting wins.

@@ -63,9 +63,7 @@ pub(super) fn required_config(
             }
         }
         Forwarding::Nat => {
-            if let Some(paths) = return_route(document, service, vip, real_server) {
-                config.paths = paths;
-            }
+            config.paths = return_route(document, service, vip, real_server).unwrap_or_default();
         }
     }
     config

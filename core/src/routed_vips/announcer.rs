@@ -68,14 +68,8 @@ pub struct Announcer {
 impl Announcer {
     /// Creates an announcer for a group that is still ready from before the agent's restart.
     #[must_use]
-    pub const fn resumed() -> Self {
-        Self {
-            order_rank: OrderRank::Ready,
-            is_warmed_up: true,
-            isolated_addresses: BTreeSet::new(),
-            forwarding_since: None,
-            is_drain_complete: false,
-        }
+    pub fn resumed() -> Self {
+        Self { order_rank: OrderRank::Ready, is_warmed_up: true, ..Self::default() }
     }
 
     /// Returns the [`OrderRank`] of this director's real server order, as of the last decision.

@@ -42,7 +42,7 @@ struct MoveAttempt {
 }
 
 /// One director's flap damping state.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Damping {
     /// Interval between runs of a tracked item.
     pub(crate) track_interval: Duration,
@@ -61,16 +61,8 @@ pub(crate) struct Damping {
 impl Damping {
     /// Creates the state for a director whose tracked items run every `track_interval`.
     #[must_use]
-    pub(crate) const fn new(track_interval: Duration) -> Self {
-        Self {
-            track_interval,
-            promise: Duration::ZERO,
-            holding_since: None,
-            better_director: None,
-            last_move_attempt: None,
-            unconfirmed_moves: BTreeMap::new(),
-            recovered_at: BTreeMap::new(),
-        }
+    pub(crate) fn new(track_interval: Duration) -> Self {
+        Self { track_interval, ..Self::default() }
     }
 
     pub(crate) fn record_recovery(&mut self, now: Mono, node: NodeId) {
