@@ -6,15 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::director_settings::merge_adjacent_ranges;
-use super::exclusion::{ALL_PORTS, FTP_DATA_PORTS, FTP_PORT};
 use super::ipvs_table::service_key;
 use crate::kernel_diff::{ConntrackRules, Selector, SourceNatRule};
 use crate::model::{Document, Listen, PortRange, Protocol, Service, Vip, VipIndex};
 
+pub(super) const ALL_PORTS: PortRange = PortRange { first: 1, last: u16::MAX };
+const FTP_PORT: u16 = 21;
+/// The ports that IPVS also forwards for a TCP service on [`FTP_PORT`] (`ip_vs_service_find`).
+const FTP_DATA_PORTS: [PortRange; 2] =
+    [PortRange { first: 20, last: 20 }, PortRange { first: 1024, last: u16::MAX }];
+
 /// Why a port belongs to a service. If several services match a packet, IPVS prefers the highest
 /// (`ip_vs_service_find`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Precedence {
+pub(super) enum Precedence {
     AllPorts,
     FtpData,
     Port,
@@ -65,7 +70,7 @@ fn packet_destinations(document: &Document, group: Option<&Vip>, service: &Servi
 }
 
 /// Returns the ports that a service matches, or `None` if the operator's own rules decide that.
-fn matched_ports(listen: &Listen) -> Option<(Protocol, Vec<(Precedence, PortRange)>)> {
+pub(super) fn matched_ports(listen: &Listen) -> Option<(Protocol, Vec<(Precedence, PortRange)>)> {
     match listen {
         Listen::Port { protocol, port: 0 } => {
             Some((*protocol, vec![(Precedence::AllPorts, ALL_PORTS)]))

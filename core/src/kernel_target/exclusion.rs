@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::conntrack_rules::{ALL_PORTS, matched_ports};
 use super::director_settings::merge_adjacent_ranges;
 use super::directors_in_pools::has_several_directors;
 use super::document_index::DocumentIndex;
@@ -18,12 +19,6 @@ use crate::time::Mono;
 const ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(1500);
 /// Maximum time for which an excluded director serves while it waits for a successor.
 const MAX_TAKEOVER_WAIT: Duration = Duration::from_secs(10);
-
-pub(super) const ALL_PORTS: PortRange = PortRange { first: 1, last: u16::MAX };
-pub(super) const FTP_PORT: u16 = 21;
-/// The ports that IPVS also forwards for a TCP service on [`FTP_PORT`] (`ip_vs_service_find`).
-pub(super) const FTP_DATA_PORTS: [PortRange; 2] =
-    [PortRange { first: 20, last: 20 }, PortRange { first: 1024, last: u16::MAX }];
 
 /// The VIPs to which packets from other machines are dropped, each with the ports that stay open. Port ranges neither
 /// overlap nor touch.
@@ -79,22 +74,10 @@ pub fn blocked_vips(state: &State, node: NodeId, set: &SetName) -> BlockedVips {
 
 /// Returns the destination ports of the packets that a service can forward.
 fn forwarded_ports(listen: &Listen) -> Vec<(Protocol, PortRange)> {
-    match listen {
-        Listen::Port { protocol, port: 0 } => vec![(*protocol, ALL_PORTS)],
-        Listen::Port { protocol, port } => {
-            let mut ports = vec![(*protocol, PortRange { first: *port, last: *port })];
-            if *protocol == Protocol::Tcp && *port == FTP_PORT {
-                ports.extend(FTP_DATA_PORTS.map(|range| (Protocol::Tcp, range)));
-            }
-            ports
-        }
-        Listen::Mark { marking: Some(marking), .. } => {
-            marking.ports.iter().map(|range| (marking.protocol, *range)).collect()
-        }
+    match matched_ports(listen) {
+        Some((protocol, ports)) => ports.into_iter().map(|(_, range)| (protocol, range)).collect(),
         // The operator's own rules can mark any packet.
-        Listen::Mark { marking: None, .. } => {
-            Protocol::ALL.into_iter().map(|protocol| (protocol, ALL_PORTS)).collect()
-        }
+        None => Protocol::ALL.into_iter().map(|protocol| (protocol, ALL_PORTS)).collect(),
     }
 }
 
