@@ -20,7 +20,7 @@ use super::ipvs_table::{service_key, virtual_services};
 use super::lookup_cache::LookupCache;
 use super::real_server_setup::RealServerConfigs;
 use crate::kernel_diff::{Extent, NodePlan, ServiceKey, Table};
-use crate::model::{Document, Forwarding, NodeId, Pool, RealServer, Service, tiers};
+use crate::model::{Forwarding, NodeId, Pool, RealServer, Service, tiers};
 use crate::state::State;
 
 /// Keeps one node's plan up to date. The incremental equivalent of [`plan_node`](super::plan_node()).
@@ -170,12 +170,12 @@ impl CachedPlan {
             && old_document.fleet == new_document.fleet;
         let is_director = state.member(node_id).filter(|_| globals_unchanged)?.is_director();
 
-        let known_changes = changed_pools_and_services(state, old_document);
-        let services = ServiceIndexes {
+        let known_changes = state.document_diff().changed_pools_and_services(old_document);
+        let services = Indexes {
             old: ByName::new(&old_document.services),
             new: ByName::new(&new_document.services),
         };
-        let pools = PoolIndexes {
+        let pools = Indexes {
             old: ByName::new(&old_document.pools),
             new: ByName::new(&new_document.pools),
         };
@@ -326,13 +326,13 @@ impl CachedPlan {
         &self,
         old_state: &'a State,
         state: &'a State,
-        pools: &PoolIndexes<'a>,
+        pools: &Indexes<'a, Pool>,
         is_director: bool,
     ) -> BTreeSet<&'a str> {
         let (old_document, new_document) = (old_state.document(), state.document());
         let mut touched = BTreeSet::new();
         if !Arc::ptr_eq(old_document, new_document) {
-            match changed_pools_and_services(state, old_document) {
+            match state.document_diff().changed_pools_and_services(old_document) {
                 Some((changed, _)) => touched.extend(changed.iter().map(String::as_str)),
                 None => {
                     let changed = new_document.pools.iter().enumerate().filter(|(index, pool)| {
@@ -419,22 +419,10 @@ impl CachedPlan {
     }
 }
 
-/// Returns the names of the changed pools and services, or `None` if `state` has no diff from `old_document`.
-fn changed_pools_and_services<'a>(
-    state: &'a State,
-    old_document: &Arc<Document>,
-) -> Option<(&'a BTreeSet<String>, &'a BTreeSet<String>)> {
-    state.document_diff().changed_pools_and_services(old_document)
-}
-
-struct ServiceIndexes<'a> {
-    old: ByName<'a, Service>,
-    new: ByName<'a, Service>,
-}
-
-struct PoolIndexes<'a> {
-    old: ByName<'a, Pool>,
-    new: ByName<'a, Pool>,
+/// The services or the pools of the previous and the current document.
+struct Indexes<'a, T> {
+    old: ByName<'a, T>,
+    new: ByName<'a, T>,
 }
 
 /// Returns a service's pool followed by its sorry pools. `hint` is the pool's probable position in the list.
