@@ -11,7 +11,7 @@ use super::weights::WeightScaler;
 use crate::kernel_diff::{
     Destination, Method, RealServerConfig, ServiceKey, ServiceSpec, VirtualService,
 };
-use crate::model::{Forwarding, Listen, Pool, Scheduler, SchedulerFlag, Service, Vip};
+use crate::model::{Forwarding, Listen, Pool, RealServer, Scheduler, SchedulerFlag, Service, Vip};
 
 /// Returns a director's IPVS entries for a service. `real_server_config` is the same node's configuration as a real
 /// server.
@@ -120,22 +120,18 @@ fn plan_destinations<'a>(
                 if real_server.weight == 0 && service.scheduler == Scheduler::Mh {
                     resting.insert(address, weights.hashing_weight(assessment));
                 }
-                Destination {
-                    weight: weights.ipvs_weight(real_server),
-                    method: ipvs_method(service.forwarding_to(real_server)),
-                    upper: real_server.upper_threshold,
-                    lower: real_server.lower_threshold,
-                }
+                ipvs_destination(service, real_server, weights.ipvs_weight(real_server))
             });
         }
     }
     (destinations, resting)
 }
 
-pub(super) const fn ipvs_method(forwarding: Forwarding) -> Method {
-    match forwarding {
+pub(super) fn ipvs_destination(service: &Service, server: &RealServer, weight: u32) -> Destination {
+    let method = match service.forwarding_to(server) {
         Forwarding::Dr => Method::Route,
         Forwarding::Nat => Method::Masq,
         Forwarding::Tunnel(encapsulation) => Method::Tunnel(encapsulation),
-    }
+    };
+    Destination { weight, method, upper: server.upper_threshold, lower: server.lower_threshold }
 }

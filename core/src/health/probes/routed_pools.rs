@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::{Document, Vip, tiers};
+use crate::model::{Document, PoolIndex, Vip};
 
 /// How routed VIP groups use a pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,17 +29,13 @@ pub(crate) fn routed_pools_by_name(document: &Document) -> BTreeMap<String, Rout
     if routed.is_empty() {
         return routed_pools;
     }
-    let pools: BTreeMap<&str, _> = document.pools.iter().map(|it| (it.name.as_str(), it)).collect();
-    let find_pool = |name: &str| pools.get(name).copied();
+    let pools = PoolIndex::new(document);
     let mut unrouted_pools = BTreeSet::new();
     for service in &document.services {
-        for pool in find_pool(&service.pool).into_iter().flat_map(|first| tiers(first, find_pool)) {
+        for pool in pools.tiers(service) {
             if routed.contains(&service.vip) {
-                routed_pools
-                    .entry(pool.name.clone())
-                    .or_default()
-                    .groups
-                    .insert(service.vip.clone());
+                let routed_pool = routed_pools.entry(pool.name.clone()).or_default();
+                routed_pool.groups.insert(service.vip.clone());
             } else {
                 unrouted_pools.insert(&pool.name);
             }

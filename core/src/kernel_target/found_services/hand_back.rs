@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::kernel_diff::diff::ipvs_table;
-use crate::kernel_diff::{Destination, Extent, Op, ServiceKey, Table, VirtualService};
+use crate::kernel_diff::{Extent, Op, ServiceKey, Table, VirtualService};
 use crate::kernel_target::document_index::DocumentIndex;
-use crate::kernel_target::ipvs_table::{ipvs_method, service_key, service_spec};
+use crate::kernel_target::ipvs_table::{ipvs_destination, service_key, service_spec};
 use crate::model::RealServer;
 use crate::model::address_families::{allows_mixed_families, can_serve_vip};
 use crate::state::State;
@@ -31,12 +31,7 @@ pub fn hand_back(state: &State, observed: &Table, keys: &BTreeSet<ServiceKey>) -
                 servers.retain(passes);
             }
             let destinations = servers.into_iter().map(|server| {
-                let destination = Destination {
-                    weight: server.weight,
-                    method: ipvs_method(service.forwarding_to(server)),
-                    upper: server.upper_threshold,
-                    lower: server.lower_threshold,
-                };
+                let destination = ipvs_destination(service, server, server.weight);
                 (service.destination(server.socket_addr()), destination)
             });
             let entry = VirtualService {
