@@ -434,11 +434,7 @@ impl State {
                 None => self.health_faults.remove(&key),
             };
             if let Some(was_inactive) = was_inactive {
-                self.slow_starts.begin_or_cancel(
-                    key.clone(),
-                    was_inactive,
-                    self.is_inactive_in_slow_start_pool(&key),
-                );
+                self.update_slow_start(key.clone(), was_inactive);
             }
             // A real server that was never probed does not count as previously failing.
             let was_failing = previous.is_some_and(|previous| previous != Unhealthy::Unprobed);
@@ -512,6 +508,12 @@ impl State {
         self.dynamic_weights = weights;
     }
 
+    /// Begins a server's slow start if it has become active, and cancels it if the server is inactive.
+    fn update_slow_start(&mut self, key: (String, SocketAddr), was_inactive: bool) {
+        let is_inactive = self.is_inactive_in_slow_start_pool(&key);
+        self.slow_starts.begin_or_cancel(key, was_inactive, is_inactive);
+    }
+
     /// Ends the slow start of real servers that are removed or inactive, or whose pool no longer has a slow start.
     fn prune_slow_starts(&mut self, affected: &AffectedPools) {
         let mut slow_starts = std::mem::take(&mut self.slow_starts);
@@ -543,8 +545,7 @@ impl State {
         let affected: Vec<_> = affected.collect();
         update(&mut self.drains_and_overrides, &mut self.events);
         for (key, was_inactive) in affected {
-            let is_inactive = self.is_inactive_in_slow_start_pool(&key);
-            self.slow_starts.begin_or_cancel(key, was_inactive, is_inactive);
+            self.update_slow_start(key, was_inactive);
         }
         Outcome::Noted
     }

@@ -27,8 +27,7 @@ impl State {
         for (address, was_inactive) in changed.into_iter().zip(was_inactive) {
             let key = (pool.clone(), address);
             if let Some(was_inactive) = was_inactive {
-                let is_inactive = self.is_inactive_in_slow_start_pool(&key);
-                self.slow_starts.begin_or_cancel(key, was_inactive, is_inactive);
+                self.update_slow_start(key, was_inactive);
             }
             let reason = self.fault(&pool, address).map(ToString::to_string);
             let kind = if reason.is_some() { Kind::RealServerDown } else { Kind::RealServerUp };
@@ -50,8 +49,7 @@ impl State {
         let maintenance_changes = self.maintenance_changes(pool, &discovered);
         self.store_discovery_result(discovered);
         for (key, was_inactive) in maintenance_changes {
-            let is_inactive = self.is_inactive_in_slow_start_pool(&key);
-            self.slow_starts.begin_or_cancel(key, was_inactive, is_inactive);
+            self.update_slow_start(key, was_inactive);
         }
 
         for address in &removed {
