@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::str::FromStr;
+use std::str::{FromStr, Split};
 
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use lvsmesh_core::kernel_diff::ServiceKey;
@@ -108,18 +108,9 @@ impl fmt::Display for Line {
             Self::Quiet(group) => write!(f, "quiet {group}"),
             Self::Hold(Vip { ifindex, address }) => write!(f, "hold {ifindex} {address}"),
             Self::Drop(Vip { ifindex, address }) => write!(f, "drop {ifindex} {address}"),
-            Self::Serve(key) => {
-                f.write_str("serve ")?;
-                write_service_key(f, key)
-            }
-            Self::HandOver(key) => {
-                f.write_str("handover ")?;
-                write_service_key(f, key)
-            }
-            Self::Unserve(key) => {
-                f.write_str("unserve ")?;
-                write_service_key(f, key)
-            }
+            Self::Serve(key) => write!(f, "serve {}", display_service_key(*key)),
+            Self::HandOver(key) => write!(f, "handover {}", display_service_key(*key)),
+            Self::Unserve(key) => write!(f, "unserve {}", display_service_key(*key)),
             Self::Routing => f.write_str("routing"),
             Self::Done => f.write_str("done"),
         }
@@ -130,13 +121,13 @@ fn parse_hex(text: &str) -> Result<Vec<u8>, Unreadable> {
     HEX.decode(text.as_bytes()).ok().filter(|bytes| !bytes.is_empty()).ok_or(Unreadable)
 }
 
-fn write_service_key(f: &mut fmt::Formatter<'_>, key: &ServiceKey) -> fmt::Result {
-    match *key {
+fn display_service_key(key: ServiceKey) -> impl fmt::Display {
+    fmt::from_fn(move |f| match key {
         ServiceKey::Address { protocol, address, port } => {
             write!(f, "{} {address} {port}", protocol.number())
         }
         ServiceKey::Mark { ipv6, mark } => write!(f, "mark {} {mark}", if ipv6 { 6 } else { 4 }),
-    }
+    })
 }
 
 /// The error for a line that cannot be parsed.
@@ -171,13 +162,14 @@ impl FromStr for Line {
     }
 }
 
-fn parse_vip<'a>(fields: &mut impl Iterator<Item = &'a str>) -> Result<Vip, Unreadable> {
+/// The remaining fields of a line.
+type Fields<'a> = Split<'a, char>;
+
+fn parse_vip(fields: &mut Fields<'_>) -> Result<Vip, Unreadable> {
     Ok(Vip { ifindex: parse_field(fields)?, address: parse_field(fields)? })
 }
 
-fn parse_credentials<'a>(
-    fields: &mut impl Iterator<Item = &'a str>,
-) -> Result<Credentials, Unreadable> {
+fn parse_credentials(fields: &mut Fields<'_>) -> Result<Credentials, Unreadable> {
     let own = NodeId(parse_field(fields)?);
     let flag = |text: &str| match text {
         "0" => Some(false),
@@ -191,9 +183,7 @@ fn parse_credentials<'a>(
     Ok(Credentials { own, fleet, key: LeaseKey { id, secret }, realtime })
 }
 
-fn parse_priority_zero_advert<'a>(
-    fields: &mut impl Iterator<Item = &'a str>,
-) -> Result<Goodbye, Unreadable> {
+fn parse_priority_zero_advert(fields: &mut Fields<'_>) -> Result<Goodbye, Unreadable> {
     Ok(Goodbye {
         group: parse_name(fields)?,
         interface: parse_name(fields)?,
@@ -207,13 +197,11 @@ fn parse_priority_zero_advert<'a>(
     })
 }
 
-fn parse_name<'a>(fields: &mut impl Iterator<Item = &'a str>) -> Result<String, Unreadable> {
+fn parse_name(fields: &mut Fields<'_>) -> Result<String, Unreadable> {
     fields.next().filter(|name| !name.is_empty()).map(str::to_owned).ok_or(Unreadable)
 }
 
-fn parse_service_key<'a>(
-    fields: &mut impl Iterator<Item = &'a str>,
-) -> Result<ServiceKey, Unreadable> {
+fn parse_service_key(fields: &mut Fields<'_>) -> Result<ServiceKey, Unreadable> {
     let protocol = match fields.next() {
         Some("6") => Protocol::Tcp,
         Some("17") => Protocol::Udp,
@@ -228,16 +216,10 @@ fn parse_service_key<'a>(
         }
         _ => return Err(Unreadable),
     };
-    Ok(ServiceKey::Address {
-        protocol,
-        address: parse_field::<IpAddr>(fields)?,
-        port: parse_field(fields)?,
-    })
+    Ok(ServiceKey::Address { protocol, address: parse_field(fields)?, port: parse_field(fields)? })
 }
 
-fn parse_field<'a, T: FromStr>(
-    fields: &mut impl Iterator<Item = &'a str>,
-) -> Result<T, Unreadable> {
+fn parse_field<T: FromStr>(fields: &mut Fields<'_>) -> Result<T, Unreadable> {
     fields.next().and_then(|field| field.parse().ok()).ok_or(Unreadable)
 }
 
