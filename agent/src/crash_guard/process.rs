@@ -20,9 +20,7 @@ use lvsmesh_kernel::bind_with_priority;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::egress_filter::Program;
 use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
-use lvsmesh_kernel::raw::{
-    VrrpSocket, VrrpSocketV6, lock_memory, set_highest_nice_priority, set_real_time_priority,
-};
+use lvsmesh_kernel::raw::{lock_memory, set_highest_nice_priority, set_real_time_priority};
 use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 use lvsmesh_kernel::{Errno, Kernel, KernelError, Linux};
 use nix::sys::signal::{SigSet, Signal};
@@ -32,6 +30,7 @@ use super::liveness_lock::{LOCK, acquire_guard_lock, wait_for_liveness_lock};
 use super::protocol::{Credentials, Goodbye};
 use super::shared_memory::{CHECKS_UNTIL_HUNG, HangDetector, SharedMemory};
 use super::{Line, Vip};
+use crate::lease::AnyVrrpSocket;
 use crate::node::sysctl_pause::SysctlPause;
 use crate::transport::lease_hmac::Authenticator;
 
@@ -446,23 +445,8 @@ fn send_priority_zero_adverts(registered: &RegisteredState) {
     for Goodbye { group, interface, ifindex, source, to, advert } in
         registered.priority_zero_adverts.values()
     {
-        let sent = match *source {
-            IpAddr::V4(source) => {
-                VrrpSocket::open(interface, *ifindex, Some(source)).map(|socket| match *to {
-                    None => socket.send(advert),
-                    Some(IpAddr::V4(router)) => socket.send_to(advert, router),
-                    Some(IpAddr::V6(_)) => Err(Errno::EAFNOSUPPORT),
-                })
-            }
-            IpAddr::V6(source) => {
-                VrrpSocketV6::open(interface, *ifindex, source).map(|socket| match *to {
-                    None => socket.send(advert),
-                    Some(IpAddr::V6(router)) => socket.send_to(advert, router),
-                    Some(IpAddr::V4(_)) => Err(Errno::EAFNOSUPPORT),
-                })
-            }
-        };
-        match sent {
+        let socket = AnyVrrpSocket::open(interface, *ifindex, *source);
+        match socket.map(|socket| socket.send(advert, *to)) {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 tracing::debug!(vip = group, %error, "cannot send the priority-0 VRRP advert");

@@ -8,8 +8,8 @@ use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::vip_engine::ReceivedAdvert;
 use lvsmesh_core::vrrp::Advert;
-use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::raw::{Received, VrrpSocket, VrrpSocketV6};
+use lvsmesh_kernel::{Errno, KernelError};
 
 use super::interface::Interface;
 use super::segment::{enlarge_receive_buffer, packet_limit};
@@ -42,16 +42,39 @@ impl AdvertSocketSpec {
     }
 }
 
+/// A VRRP socket of either address family.
 #[derive(Debug)]
-enum Socket {
+pub(crate) enum AnyVrrpSocket {
     V4(VrrpSocket),
     V6(VrrpSocketV6),
+}
+
+impl AnyVrrpSocket {
+    pub(crate) fn open(name: &str, ifindex: u32, source: IpAddr) -> Result<Self, KernelError> {
+        match source {
+            IpAddr::V4(source) => VrrpSocket::open(name, ifindex, Some(source)).map(Self::V4),
+            IpAddr::V6(source) => VrrpSocketV6::open(name, ifindex, source).map(Self::V6),
+        }
+    }
+
+    /// Sends an encoded advert to one router, or by multicast if `to` is `None`.
+    pub(crate) fn send(&self, advert: &[u8], to: Option<IpAddr>) -> Result<(), Errno> {
+        match (self, to) {
+            (Self::V4(socket), None) => socket.send(advert),
+            (Self::V4(socket), Some(IpAddr::V4(router))) => socket.send_to(advert, router),
+            (Self::V6(socket), None) => socket.send(advert),
+            (Self::V6(socket), Some(IpAddr::V6(router))) => socket.send_to(advert, router),
+            (Self::V4(_), Some(IpAddr::V6(_))) | (Self::V6(_), Some(IpAddr::V4(_))) => {
+                Err(Errno::EAFNOSUPPORT)
+            }
+        }
+    }
 }
 
 #[derive(Debug)]
 pub(super) struct AdvertSocket {
     pub(super) spec: AdvertSocketSpec,
-    socket: Socket,
+    pub(super) socket: AnyVrrpSocket,
 }
 
 impl AdvertSocket {
@@ -60,27 +83,10 @@ impl AdvertSocket {
         (ifindex, source): AdvertKey,
         spec: AdvertSocketSpec,
     ) -> Result<Self, String> {
-        let name = &spec.interface_name;
-        let socket = match source {
-            IpAddr::V4(source) => VrrpSocket::open(name, ifindex, Some(source)).map(Socket::V4),
-            IpAddr::V6(source) => VrrpSocketV6::open(name, ifindex, source).map(Socket::V6),
-        };
-        let opened = Self { socket: socket.map_err(|error| chain(&error).to_string())?, spec };
+        let socket = AnyVrrpSocket::open(&spec.interface_name, ifindex, source);
+        let opened = Self { socket: socket.map_err(|error| chain(&error))?, spec };
         enlarge_receive_buffer(opened.as_fd(), opened.spec.group_count);
         Ok(opened)
-    }
-
-    /// Sends an encoded advert to one router, or by multicast if `to` is `None`.
-    pub(super) fn send(&self, advert: &[u8], to: Option<IpAddr>) -> Result<(), Errno> {
-        match (&self.socket, to) {
-            (Socket::V4(socket), None) => socket.send(advert),
-            (Socket::V4(socket), Some(IpAddr::V4(router))) => socket.send_to(advert, router),
-            (Socket::V6(socket), None) => socket.send(advert),
-            (Socket::V6(socket), Some(IpAddr::V6(router))) => socket.send_to(advert, router),
-            (Socket::V4(_), Some(IpAddr::V6(_))) | (Socket::V6(_), Some(IpAddr::V4(_))) => {
-                Err(Errno::EAFNOSUPPORT)
-            }
-        }
     }
 
     /// Returns the queued VRRP packets, each with its VRID unless it is too short to have one.
@@ -88,8 +94,8 @@ impl AdvertSocket {
         let (mut buffer, mut adverts) = ([0; MAX_ADVERT_LEN], Vec::new());
         for _ in 0..packet_limit(self.spec.group_count) {
             let received = match &mut self.socket {
-                Socket::V4(socket) => socket.receive(&mut buffer),
-                Socket::V6(socket) => socket.receive(&mut buffer),
+                AnyVrrpSocket::V4(socket) => socket.receive(&mut buffer),
+                AnyVrrpSocket::V6(socket) => socket.receive(&mut buffer),
             };
             let Ok(Some(packet)) = received else { break };
             let Received { source, destination, ttl, marked, payload } = packet;
@@ -106,8 +112,8 @@ impl AdvertSocket {
 impl AsFd for AdvertSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match &self.socket {
-            Socket::V4(socket) => socket.as_fd(),
-            Socket::V6(socket) => socket.as_fd(),
+            AnyVrrpSocket::V4(socket) => socket.as_fd(),
+            AnyVrrpSocket::V6(socket) => socket.as_fd(),
         }
     }
 }

@@ -10,6 +10,7 @@ use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE, group};
 
 use super::{GroupContext, Operation, VipGroup, Withheld};
 use crate::crash_guard::Goodbye;
+use crate::lease::advert_socket::AdvertSocket;
 use crate::lease::arp_responder::Request;
 use crate::lease::interface::{Interface, unicast_destinations};
 use crate::lease::work_budget::Work;
@@ -77,7 +78,7 @@ impl VipGroup {
         context: &mut GroupContext<'_>,
     ) {
         let Some(key @ (_, source)) = self.advert_key() else { return };
-        let (Some(segment), Some(socket)) =
+        let (Some(segment), Some(AdvertSocket { socket, .. })) =
             (self.segment(context), context.advert_sockets.get(&key))
         else {
             return;
