@@ -70,8 +70,6 @@ pub enum LeaseCommand {
     Probe,
     /// Send an encoded fitness report to this voter.
     Report(NodeId, Vec<u8>),
-    /// Like [`Self::SetPostures`], for the default set alone.
-    Posture(Posture),
     /// The interfaces of the named VIP groups have received frames since the given time.
     Received(BTreeSet<String>, Mono),
     /// Reports a split brain: another director held VIPs at the same time as this node.

@@ -1,7 +1,6 @@
 //! Handles the commands that the rest of the agent sends to the lease thread.
 
 use lvsmesh_core::lease;
-use lvsmesh_core::model::SetName;
 use lvsmesh_core::vip_engine::{Group, Input};
 
 use super::state::LeaseThread;
@@ -43,7 +42,6 @@ impl LeaseThread {
                     self.send_datagram(to, &datagram);
                 }
             }
-            LeaseCommand::Posture(posture) => self.step(Input::Posture(SetName::DEFAULT, posture)),
             LeaseCommand::Received(groups, since) => {
                 self.step(Input::FramesReceived(groups, since));
             }
