@@ -75,6 +75,12 @@ struct MismatchRecord {
     last_seen_at: Mono,
 }
 
+impl MismatchRecord {
+    fn is_recent(&self, now: Mono) -> bool {
+        now.since(self.last_seen_at) < MISMATCH_RETENTION
+    }
+}
+
 impl Mismatches {
     /// Records a mismatch. Returns whether it is new and should be logged.
     pub(super) fn record(
@@ -84,8 +90,7 @@ impl Mismatches {
         reason: Reason,
         description: &str,
     ) -> bool {
-        self.by_sender_and_reason
-            .retain(|_, record| now.since(record.last_seen_at) < MISMATCH_RETENTION);
+        self.by_sender_and_reason.retain(|_, record| record.is_recent(now));
         if let Some(existing) = self.by_sender_and_reason.get_mut(&(source, reason)) {
             existing.last_seen_at = now;
             return false;
@@ -93,10 +98,8 @@ impl Mismatches {
         if self.by_sender_and_reason.len() >= MAX_MISMATCHES {
             return false;
         }
-        self.by_sender_and_reason.insert(
-            (source, reason),
-            MismatchRecord { description: description.to_owned(), last_seen_at: now },
-        );
+        let record = MismatchRecord { description: description.to_owned(), last_seen_at: now };
+        self.by_sender_and_reason.insert((source, reason), record);
         true
     }
 
@@ -108,10 +111,7 @@ impl Mismatches {
 
     /// Returns one warning for each recent mismatch.
     pub(super) fn warnings(&self, now: Mono, group: &str) -> impl Iterator<Item = String> {
-        let recent = self
-            .by_sender_and_reason
-            .iter()
-            .filter(move |(_, record)| now.since(record.last_seen_at) < MISMATCH_RETENTION);
+        let recent = self.by_sender_and_reason.iter().filter(move |(_, it)| it.is_recent(now));
         recent.map(move |((source, reason), record)| {
             let consequence = match reason {
                 Reason::Malformed | Reason::Ttl => "are dropped",

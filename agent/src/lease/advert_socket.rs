@@ -100,10 +100,8 @@ impl AdvertSocket {
             let Ok(Some(packet)) = received else { break };
             let Received { source, destination, ttl, marked, payload } = packet;
             let decoded = Advert::decode(payload, source, destination);
-            adverts.push((
-                payload.get(1).copied(),
-                ReceivedAdvert { source, destination, ttl, marked, decoded },
-            ));
+            let advert = ReceivedAdvert { source, destination, ttl, marked, decoded };
+            adverts.push((payload.get(1).copied(), advert));
         }
         adverts
     }

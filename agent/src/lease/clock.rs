@@ -20,10 +20,8 @@ pub(super) struct Clock {
 
 impl Clock {
     pub(super) fn new() -> io::Result<Self> {
-        let mut clock = Self { last_reading: Mono(0), max_suspend_time: Duration::ZERO };
-        clock.max_suspend_time = suspend_time_bounds()?.1;
-        clock.last_reading = raw_now();
-        Ok(clock)
+        let (_, max_suspend_time) = suspend_time_bounds()?;
+        Ok(Self { last_reading: raw_now(), max_suspend_time })
     }
 
     #[expect(clippy::unused_self, reason = "whoever has a clock has looked at it once")]

@@ -134,10 +134,8 @@ pub struct LeaseReceiver {
 pub fn queue() -> std::io::Result<(LeaseInputs, LeaseReceiver)> {
     let (sender, receiver) = mpsc::channel();
     let wake = Arc::new(EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?);
-    Ok((
-        LeaseInputs { queue: sender, wakeup_fd: Arc::clone(&wake) },
-        LeaseReceiver { queue: receiver, wake },
-    ))
+    let inputs = LeaseInputs { queue: sender, wakeup_fd: Arc::clone(&wake) };
+    Ok((inputs, LeaseReceiver { queue: receiver, wake }))
 }
 
 impl LeaseInputs {

@@ -137,13 +137,11 @@ impl Lookup {
     fn interface(&self, group: &str, name: &str) -> Result<&interface::Interface, ResolveError> {
         self.found.as_ref().map_err(|error| {
             if error.raw_os_error() == Some(Errno::ENODEV as i32) {
-                ResolveError::Unusable(format!(
-                    "vips/{group}: this machine has no interface {name}"
-                ))
+                let fault = format!("vips/{group}: this machine has no interface {name}");
+                ResolveError::Unusable(fault)
             } else {
-                ResolveError::LookupFailed(format!(
-                    "vips/{group}: cannot list the addresses of {name}: {error}"
-                ))
+                let fault = format!("vips/{group}: cannot list the addresses of {name}: {error}");
+                ResolveError::LookupFailed(fault)
             }
         })
     }
@@ -199,11 +197,8 @@ fn resolve_advert_link(
         IpAddr::V4(_) => !over_ipv6,
         IpAddr::V6(address) => over_ipv6 && address.is_unicast_link_local() == link_local,
     };
-    let own_address = found
-        .addresses
-        .iter()
-        .copied()
-        .find(|own| is_valid_source(own.addr()) && !all_vips.contains(&own.addr()));
+    let is_own = |own: &IpNet| is_valid_source(own.addr()) && !all_vips.contains(&own.addr());
+    let own_address = found.addresses.iter().copied().find(is_own);
     let mut source =
         configured_source(vip, &found.addresses, machine)?.or(own_address.map(|own| own.addr()));
     if source.is_none() && vip.unnumbered && !over_ipv6 {

@@ -74,13 +74,7 @@ impl Demotion {
         counters: Arc<Counters>,
         shutdown: CancellationToken,
     ) {
-        loop {
-            tokio::select! {
-                () = shutdown.cancelled() => return,
-                received = self.0.recv() => if received.is_none() {
-                    return;
-                },
-            }
+        while let Some(Some(())) = shutdown.run_until_cancelled(self.0.recv()).await {
             // Demote only once: the kernel repeats the signal every second, and other programs may send it too.
             let Some(thread) = handle.get().filter(|_| counters.demotions.get() == 0) else {
                 continue;

@@ -154,9 +154,8 @@ impl Segment {
                 is_request: false,
             })
         };
-        for (listener, decode) in
-            [(Some(&self.arp_listener), arp), (self.ndp_listener.as_ref(), ndp)]
-        {
+        let listeners = [(Some(&self.arp_listener), arp), (self.ndp_listener.as_ref(), ndp)];
+        for (listener, decode) in listeners {
             let Some(listener) = listener else { continue };
             for _ in 0..self.packet_limit() {
                 let Ok(Some(frame)) = listener.receive(&mut buffer) else { break };

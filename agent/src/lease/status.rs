@@ -132,10 +132,8 @@ impl LeaseStatus {
     }
 
     pub(crate) fn claimed_groups(&self) -> impl Iterator<Item = &String> {
-        self.claims
-            .iter()
-            .filter(|(_, claim)| matches!(claim, Claim::Held(_)))
-            .map(|(group, _)| group)
+        let held = self.claims.iter().filter(|(_, claim)| matches!(claim, Claim::Held(_)));
+        held.map(|(group, _)| group)
     }
 }
 

@@ -22,34 +22,24 @@ pub(super) enum Work {
 #[derive(Debug)]
 pub(super) struct WorkBudget {
     limit: Duration,
-    on_addresses: Duration,
-    on_announcements: Duration,
+    /// Indexed by [`Work`].
+    spent: [Duration; 2],
 }
 
 impl WorkBudget {
     pub(super) fn new(lease: Duration) -> Self {
-        Self {
-            limit: (lease / LEASE_DIVISOR).min(MAX_LIMIT),
-            on_addresses: Duration::ZERO,
-            on_announcements: Duration::ZERO,
-        }
+        Self { limit: (lease / LEASE_DIVISOR).min(MAX_LIMIT), spent: [Duration::ZERO; 2] }
     }
 
     pub(super) fn has_time_for(&self, work: Work) -> bool {
-        match work {
-            Work::Addresses => self.on_addresses < self.limit,
-            Work::Announcements => self.on_announcements < self.limit,
-        }
+        self.spent[work as usize] < self.limit
     }
 
     pub(super) fn spend(&mut self, work: Work, time: Duration) {
-        match work {
-            Work::Addresses => self.on_addresses += time,
-            Work::Announcements => self.on_announcements += time,
-        }
+        self.spent[work as usize] += time;
     }
 
     pub(super) fn spent(&self) -> Duration {
-        self.on_addresses + self.on_announcements
+        self.spent.iter().sum()
     }
 }

@@ -9,6 +9,7 @@ use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::{Effect, Group, GroupEffect, Input};
 
 use super::state::LeaseThread;
+use crate::fleet::local::watch_channel::send_if_changed;
 use crate::lease::format_vips;
 use crate::lease::status::{LeaseStatus, Tenure};
 use crate::raft::Directive;
@@ -155,11 +156,8 @@ impl LeaseThread {
 
     /// Returns how long ago the lease expired, if a renewal was pending, and clears that state.
     fn take_time_since_lease_expiry(&mut self) -> Duration {
-        self.outputs
-            .lapsed_since
-            .take()
-            .map(|since| self.clock.now().since(since))
-            .unwrap_or_default()
+        let Some(since) = self.outputs.lapsed_since.take() else { return Duration::ZERO };
+        self.clock.now().since(since)
     }
 
     fn send_message(&mut self, to: NodeId, message: &Message) {
@@ -208,10 +206,6 @@ impl LeaseThread {
         new_status.faults.extend(self.engine.expiry_warning(now, &self.timing));
         new_status.filter_load_fault = self.kernel.egress_filter.load_fault();
         new_status.lengthened_promise = self.engine.lengthened_promise_note(&self.timing);
-        self.outputs.status_tx.send_if_modified(|status| {
-            let changed = *status != new_status;
-            *status = new_status;
-            changed
-        });
+        send_if_changed(&self.outputs.status_tx, new_status);
     }
 }

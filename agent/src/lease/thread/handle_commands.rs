@@ -64,15 +64,11 @@ impl LeaseThread {
                 self.send_voters_to_guard();
             }
             LeaseCommand::Gate { ifindex, outcome } => {
-                self.kernel.egress_filter.handle_attach_result(
-                    ifindex,
-                    outcome,
-                    self.kernel.guard.as_ref(),
-                );
+                let guard = self.kernel.guard.as_ref();
+                self.kernel.egress_filter.handle_attach_result(ifindex, outcome, guard);
                 self.for_each_group(|group, context| group.on_filter_attached(ifindex, context));
-                self.kernel
-                    .egress_filter
-                    .report_protection_to_guard(ifindex, self.kernel.guard.as_ref());
+                let guard = self.kernel.guard.as_ref();
+                self.kernel.egress_filter.report_protection_to_guard(ifindex, guard);
                 self.outputs.is_status_outdated = true;
             }
             LeaseCommand::Keys(keys) => self.set_keys(&keys),

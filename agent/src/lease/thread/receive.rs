@@ -39,9 +39,9 @@ impl Dispatch {
             if let Some(key) = interface.advert_key() {
                 dispatch.by_vrid.entry((key, group.vip.vrrp.vrid)).or_default().push(group.id);
             }
-            dispatch
-                .by_vip
-                .extend(group.vip.addresses.iter().map(|address| ((key, *address), group.id)));
+            for address in &group.vip.addresses {
+                dispatch.by_vip.insert((key, *address), group.id);
+            }
             for arbiter in &interface.arbiters {
                 dispatch.by_arbiter.entry((key, *arbiter)).or_default().push(group.id);
             }
@@ -115,10 +115,8 @@ impl LeaseThread {
     /// Whether this node has an unexpired promise to `node`.
     fn has_promise_to(&self, node: NodeId) -> bool {
         let now = self.clock.now();
-        self.engine
-            .lease()
-            .promise()
-            .is_some_and(|promise| promise.to == node && promise.until > now)
+        let promise = self.engine.lease().promise();
+        promise.is_some_and(|promise| promise.to == node && promise.until > now)
     }
 
     /// Logs and counts a RELINQUISH from the holder or its guard, if it cancelled this node's promise.
@@ -142,11 +140,8 @@ impl LeaseThread {
         }
         for (&key, socket) in &mut self.advert_sockets {
             for (vrid, advert) in socket.receive_adverts() {
-                packets.extend(
-                    self.dispatch
-                        .groups_with_vrid(key, vrid)
-                        .map(|id| (id, Packet::Advert(advert.clone()))),
-                );
+                let ids = self.dispatch.groups_with_vrid(key, vrid);
+                packets.extend(ids.map(|id| (id, Packet::Advert(advert.clone()))));
             }
         }
         let mut seen_arbiters = BTreeSet::new();
@@ -179,13 +174,11 @@ impl LeaseThread {
     /// Answers the queued ARP and NDP requests. Requests beyond the limit wait for the next iteration.
     pub(super) fn answer_requests(&mut self) {
         let mut requests = Vec::new();
-        for (&key, segment) in
-            self.segments.iter().filter(|(_, segment)| segment.responder.is_receiving())
-        {
+        let receiving = self.segments.iter().filter(|(_, it)| it.responder.is_receiving());
+        for (&key, segment) in receiving {
             for request in segment.responder.receive_requests(segment.packet_limit()) {
-                requests.extend(
-                    self.dispatch.by_vip.get(&(key, request.target())).map(|id| (*id, request)),
-                );
+                let id = self.dispatch.by_vip.get(&(key, request.target()));
+                requests.extend(id.map(|id| (*id, request)));
             }
         }
         for (id, request) in requests {
@@ -195,10 +188,8 @@ impl LeaseThread {
 
     /// Receives ARP and NDP requests on exactly the segments that have a claimed group.
     pub(super) fn update_responders(&mut self) {
-        let claimed = self
-            .groups
-            .values()
-            .filter(|group| self.engine.group(group.id).is_some_and(Group::is_claimed));
+        let is_claimed = |id| self.engine.group(id).is_some_and(Group::is_claimed);
+        let claimed = self.groups.values().filter(|group| is_claimed(group.id));
         let claimed: BTreeMap<SegmentKey, GroupId> =
             claimed.filter_map(|group| Some((group.segment_key()?, group.id))).collect();
         let mut errors = Vec::new();
@@ -208,7 +199,9 @@ impl LeaseThread {
             errors.extend(claimed.get(key).zip(outcome.err()));
         }
         for (id, error) in errors {
-            self.with_group(*id, |group, context| group.record_listen_error(error, context));
+            self.with_group(*id, |group, context| {
+                group.record_frame_error("cannot listen for ARP and NDP requests", error, context);
+            });
         }
     }
 }

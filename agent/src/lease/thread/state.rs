@@ -96,6 +96,7 @@ pub(super) struct KernelHandles {
 }
 
 /// The lease thread's view of the fleet, as reported by the rest of the agent.
+#[derive(Default)]
 pub(super) struct FleetView {
     pub(super) voters: BTreeSet<NodeId>,
     /// The IP addresses of each other director.
@@ -168,18 +169,15 @@ impl LeaseThread {
         // The incarnation only shows a restart. The lease does not depend on it.
         let incarnation = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, nanos);
         let lease_config = LeaseConfig::new(config.own, config.timing, config.term);
+        let authenticator =
+            Authenticator::new(&config.fleet, config.own, incarnation, &config.keys);
         let thread = Self {
             engine: Engine::new(lease_config, restart_wait_until),
             timing: config.timing,
             promise_record,
             command_receiver,
             transport: LeaseTransport {
-                authenticator: Authenticator::new(
-                    &config.fleet,
-                    config.own,
-                    incarnation,
-                    &config.keys,
-                ),
+                authenticator,
                 node_id: config.own,
                 fleet_name: config.fleet,
                 wants_realtime_priority: config.realtime,
@@ -201,13 +199,7 @@ impl LeaseThread {
             socket_opener: SocketOpener::new(config.inputs.clone()),
             interface_poller: InterfacePoller::start(config.inputs.clone())
                 .map_err(system_error("thread"))?,
-            fleet: FleetView {
-                hand_backs: HandBacks::new(),
-                voters: BTreeSet::new(),
-                director_addresses: vec![],
-                local_conflicts: LocalAddresses::new(),
-                trial_vips: BTreeSet::new(),
-            },
+            fleet: FleetView::default(),
             named_sets: NamedSets::default(),
             previous_run: PreviousRun::new(
                 clock.now(),
@@ -310,12 +302,10 @@ impl LeaseThread {
     /// `at_least` if later. Call it before sending an ACK (ADR 0002 rule 7). Returns whether the write succeeded.
     pub(super) fn persist_promise_record(&mut self, at_least: Mono, holding: bool) -> bool {
         let bound_until = self.engine.lease().bound_until().max(at_least);
-        match self.promise_record.store(PromiseState {
-            bound_until,
-            may_hold_vips: holding
-                || !self.kernel.removals.is_empty()
-                || self.previous_run.counts_as_holding(self.clock.now()),
-        }) {
+        let may_hold_vips = holding
+            || !self.kernel.removals.is_empty()
+            || self.previous_run.counts_as_holding(self.clock.now());
+        match self.promise_record.store(PromiseState { bound_until, may_hold_vips }) {
             Ok(()) => true,
             Err(error) => {
                 tracing::error!(%error, "cannot write the file that records granted VIP leases; this node cannot grant leases or vote in Raft elections");

@@ -72,11 +72,8 @@ impl LeaseThread {
             self.update_local_conflicts();
         }
         self.attach_deferred_filters();
-        let is_outdated = self
-            .groups
-            .values()
-            .zip(&polled.group_interfaces)
-            .any(|(group, found)| group.is_outdated(found));
+        let mut groups = self.groups.values().zip(&polled.group_interfaces);
+        let is_outdated = groups.any(|(group, found)| group.is_outdated(found));
         if is_outdated && !self.socket_opener.is_pending() {
             self.set_up_groups(self.vips());
         }
@@ -106,11 +103,10 @@ impl LeaseThread {
     /// Whether the egress filter must wait, because only another program serves VIPs on the interface. The kernel drops
     /// outgoing packets while it adds the filter's qdisc.
     fn is_filter_deferred(&self, ifindex: u32) -> bool {
+        let is_on_interface =
+            |it: &&VipGroup| it.filtered_ifindexes().any(|index| index == ifindex);
         let groups = || {
-            let on_interface = self
-                .groups
-                .values()
-                .filter(|it| it.filtered_ifindexes().any(|index| index == ifindex));
+            let on_interface = self.groups.values().filter(is_on_interface);
             on_interface.filter_map(|it| self.engine.group(it.id))
         };
         !self.kernel.egress_filter.is_desired_on(ifindex)
@@ -155,20 +151,12 @@ impl LeaseThread {
 
     /// Sets up the groups: immediately on a standby, and on a holder once the new sockets are open.
     fn set_up_groups(&mut self, vips: Vec<Vip>) {
-        let open_segments = self
-            .segments
-            .iter()
-            .filter(|(_, segment)| !segment.responder.has_fault())
-            .map(|(key, segment)| (*key, segment.spec.clone()))
-            .collect();
+        let working = self.segments.iter().filter(|(_, segment)| !segment.responder.has_fault());
+        let open_segments = working.map(|(key, segment)| (*key, segment.spec.clone())).collect();
         let open_advert_sockets =
             self.advert_sockets.iter().map(|(key, socket)| (*key, socket.spec.clone())).collect();
-        let request = SetupRequest {
-            vips,
-            trial_vips: self.fleet.trial_vips.clone(),
-            open_segments,
-            open_advert_sockets,
-        };
+        let trial_vips = self.fleet.trial_vips.clone();
+        let request = SetupRequest { vips, trial_vips, open_segments, open_advert_sockets };
         if self.engine.is_holding() {
             let Err(error) = self.socket_opener.start(request.clone()) else { return };
             tracing::warn!(%error, "cannot start a thread to open the VIP sockets; lease heartbeats may be delayed briefly");
@@ -215,14 +203,13 @@ impl LeaseThread {
         let found = host_addresses(ifindex)
             .map_err(|error| format!("cannot list its addresses: {error}"))?;
         let Cleanup { remove, wait_for } = self.previous_run.cleanup(&found, vips);
-        self.kernel
-            .address_manager
+        let manager = &mut self.kernel.address_manager;
+        manager
             .release_prefixed(ifindex, &remove)
             .map_err(|error| format!("cannot remove its VIPs: {error}"))?;
         for address in remove {
             let mut request = PreparedAddress::new(ifindex, address, Duration::ZERO);
-            self.kernel
-                .address_manager
+            manager
                 .release(&mut request)
                 .map_err(|error| format!("cannot remove {address}: {error}"))?;
             tracing::warn!(vip = %address, "removed a VIP that the previous agent left behind");
@@ -242,12 +229,8 @@ impl LeaseThread {
         self.clean_up_after_previous_run(&mut setup);
         // Release removed groups first, because one of their addresses may now belong to another group.
         let names: BTreeSet<&String> = setup.groups.iter().map(|(vip, _)| &vip.name).collect();
-        let removed: Vec<GroupId> = self
-            .groups
-            .values()
-            .filter(|it| !names.contains(&it.vip.name))
-            .map(|it| it.id)
-            .collect();
+        let removed = self.groups.values().filter(|it| !names.contains(&it.vip.name));
+        let removed: Vec<GroupId> = removed.map(|it| it.id).collect();
         for id in removed {
             self.step(Input::RemoveGroup(id));
             self.groups.remove(&id);
@@ -270,16 +253,14 @@ impl LeaseThread {
             }
         }
         self.kernel.egress_filter.clear_registration_errors();
-        let changed: Vec<GroupId> = setup
-            .groups
-            .into_iter()
-            .filter_map(|(vip, found)| self.install_group(vip, found, &open_errors))
-            .collect();
+        let mut changed = Vec::new();
+        for (vip, found) in setup.groups {
+            changed.extend(self.install_group(vip, found, &open_errors));
+        }
         let used: BTreeSet<SegmentKey> =
             self.groups.values().filter_map(VipGroup::segment_key).collect();
-        closed.extend(
-            self.segments.extract_if(.., |key, _| !used.contains(key)).map(|(_, segment)| segment),
-        );
+        let unused = self.segments.extract_if(.., |key, _| !used.contains(key));
+        closed.extend(unused.map(|(_, segment)| segment));
         let used: BTreeSet<AdvertKey> =
             self.groups.values().filter_map(VipGroup::advert_key).collect();
         let unused = self.advert_sockets.extract_if(.., |key, _| !used.contains(key));
@@ -326,14 +307,11 @@ impl LeaseThread {
                 let key = segment_key(&vip, &interface);
                 let is_covered =
                     self.segments.get(&key).is_some_and(|segment| segment.spec.covers(&vip));
+                let keeps_interface =
+                    unchanged.is_some_and(|group| group.ifindex() == Some(interface.index));
                 match open_errors.segments.get(&key).filter(|_| !is_covered).or(advert_error) {
                     None => Ok(interface),
-                    Some(_)
-                        if unchanged
-                            .is_some_and(|group| group.ifindex() == Some(interface.index)) =>
-                    {
-                        return None;
-                    }
+                    Some(_) if keeps_interface => return None,
                     Some(error) => {
                         Err(format!("vips/{}: {} cannot be used: {error}", vip.name, vip.interface))
                     }

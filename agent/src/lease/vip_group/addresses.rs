@@ -84,10 +84,8 @@ impl VipGroup {
 
     /// Whether the egress filter keeps the kernel from answering for the addresses after the deadline.
     fn is_filtered(&self, context: &GroupContext<'_>) -> bool {
-        self.is_registered_in_filter()
-            && self
-                .ifindex()
-                .is_some_and(|ifindex| context.egress_filter.interface_fault(ifindex).is_none())
+        let is_protected = |ifindex| context.egress_filter.interface_fault(ifindex).is_none();
+        self.is_registered_in_filter() && self.ifindex().is_some_and(is_protected)
     }
 
     pub(super) fn renew_address(
@@ -126,14 +124,8 @@ impl VipGroup {
         }
         self.relabelled.remove(&address);
         let network = self.interface.as_ref().map_or(address.into(), |it| it.prefixes.of(address));
-        let prepare = || {
-            PreparedAddress::with_prefix(
-                ifindex,
-                network,
-                ADDRESS_LIFETIME,
-                self.vip.label(address),
-            )
-        };
+        let label = self.vip.label(address);
+        let prepare = || PreparedAddress::with_prefix(ifindex, network, ADDRESS_LIFETIME, label);
         // The guard must know the address before the kernel has it.
         self.added_addresses.entry(key).or_insert_with(|| {
             context
@@ -151,10 +143,8 @@ impl VipGroup {
             // Publish the replacement first, so that the reconciler does not report the removal as drift.
             context.status_tx.send_modify(|status| _ = status.relabelled.insert(address));
             let mut new = prepare();
-            context
-                .address_manager
-                .replace(prepared, &mut new, is_filtered)
-                .map(|()| *prepared = new)
+            let replaced = context.address_manager.replace(prepared, &mut new, is_filtered);
+            replaced.map(|()| *prepared = new)
         } else {
             context.address_manager.claim(prepared, is_filtered)
         };
@@ -238,10 +228,8 @@ impl VipGroup {
             ipv6: source.is_ipv6(),
         });
         let addresses = self.vip.addresses.iter().map(|address| address_entry(ifindex, *address));
-        let until = context
-            .clock
-            .now_unless_suspended()
-            .and_then(|now| context.engine.may_emit_until(self.id, now));
+        let now = context.clock.now_unless_suspended();
+        let until = now.and_then(|now| context.engine.may_emit_until(self.id, now));
         let (previous, entries) =
             (self.filter_registration.take(), addresses.chain(router).collect());
         self.filter_registration =

@@ -7,6 +7,7 @@ use lvsmesh_core::model::Peers;
 use lvsmesh_core::vip_engine::{AdvertKind, GroupEffect};
 use lvsmesh_core::vrrp::packet::frame;
 use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE, group};
+use lvsmesh_kernel::Errno;
 
 use super::{GroupContext, Operation, VipGroup, Withheld};
 use crate::crash_guard::Goodbye;
@@ -21,22 +22,18 @@ impl VipGroup {
         let Ok(Interface { advert_link: Ok(link), .. }) = &self.interface else {
             return Vec::new();
         };
-        match &self.vip.vrrp.peers {
-            Peers::Multicast if !self.is_diverted() => vec![None],
+        let unicast = match &self.vip.vrrp.peers {
+            Peers::Multicast if !self.is_diverted() => return vec![None],
             // Members receive IPv6 adverts only at their link-local addresses, which are not known.
-            Peers::Multicast if self.vip.is_ipv6_only() => Vec::new(),
-            Peers::Multicast => {
-                unicast_destinations(link, context.directors, []).into_iter().map(Some).collect()
-            }
+            Peers::Multicast if self.vip.is_ipv6_only() => return Vec::new(),
+            Peers::Multicast => unicast_destinations(link, context.directors, []),
             Peers::Unicast(peers) => {
                 // Over IPv6, a director receives unicast adverts only at its source address.
                 let listed = peers.iter().chain(&self.vip.vrrp.sources).copied();
                 unicast_destinations(link, context.directors, listed)
-                    .into_iter()
-                    .map(Some)
-                    .collect()
             }
-        }
+        };
+        unicast.into_iter().map(Some).collect()
     }
 
     /// Whether multicast adverts are sent by unicast for now, because the VRID may be another router's.
@@ -65,10 +62,8 @@ impl VipGroup {
             to,
             advert: self.encode(&advert, source, to),
         };
-        guard.register_priority_zero_adverts(
-            &self.vip.name,
-            self.advert_destinations(context).into_iter().map(goodbye).collect(),
-        );
+        let goodbyes = self.advert_destinations(context).into_iter().map(goodbye).collect();
+        guard.register_priority_zero_adverts(&self.vip.name, goodbyes);
     }
 
     pub(super) fn advertise(
@@ -120,11 +115,8 @@ impl VipGroup {
                 // The interface may have lost its address. The group is then released without a priority-0 advert,
                 // which must happen before it answers a standby's probes, or the standby waits for the advert timeout.
                 *context.is_interface_poll_due |= !self.errors.contains_key(&Operation::Advertise);
-                self.record_error(
-                    Operation::Advertise,
-                    format!("sending an advert: {error}"),
-                    context,
-                );
+                let message = format!("sending an advert: {error}");
+                self.record_error(Operation::Advertise, message, context);
             }
             Err(error) => {
                 tracing::debug!(vip = %self.vip.name, %error, "cannot send a VRRP advert");
@@ -156,11 +148,7 @@ impl VipGroup {
                 context.counters.garps_sent.add();
                 self.record_frame_sent();
             }
-            Err(error) => self.record_error(
-                Operation::SendFrame,
-                format!("announcing {address}: {error}"),
-                context,
-            ),
+            Err(error) => self.record_frame_error(&format!("announcing {address}"), error, context),
         }
         context.budget.spend(Work::Announcements, context.clock.now().since(started_at));
         Ok(())
@@ -183,11 +171,7 @@ impl VipGroup {
                     context.counters.answers_sent.add();
                     self.record_frame_sent();
                 }
-                Err(error) => self.record_error(
-                    Operation::SendFrame,
-                    format!("answering for the VIPs: {error}"),
-                    context,
-                ),
+                Err(error) => self.record_frame_error("answering for the VIPs", error, context),
             }
         }
     }
@@ -199,17 +183,14 @@ impl VipGroup {
         }
     }
 
-    /// Reports that the segment's sockets do not receive the requests for this group.
-    pub(in crate::lease) fn record_listen_error(
+    /// Reports that `action` failed on the segment's sockets.
+    pub(in crate::lease) fn record_frame_error(
         &mut self,
-        error: impl std::fmt::Display,
+        action: &str,
+        error: Errno,
         context: &GroupContext<'_>,
     ) {
-        self.record_error(
-            Operation::SendFrame,
-            format!("cannot listen for ARP and NDP requests: {error}"),
-            context,
-        );
+        self.record_error(Operation::SendFrame, format!("{action}: {error}"), context);
     }
 
     pub(super) fn probe(
@@ -218,9 +199,8 @@ impl VipGroup {
         source: Option<IpAddr>,
         context: &GroupContext<'_>,
     ) {
-        if let Some(Err(error)) =
-            self.segment(context).map(|segment| segment.send_probe(address, source))
-        {
+        let Some(segment) = self.segment(context) else { return };
+        if let Err(error) = segment.send_probe(address, source) {
             tracing::debug!(vip = %self.vip.name, %address, %error, "cannot send an ARP or NDP probe");
         }
     }

@@ -27,9 +27,8 @@ impl VipGroup {
     /// Returns why this node does not or would not serve one of the addresses, although it can claim the group.
     fn address_fault(&self, group: &Group, context: &GroupContext<'_>) -> Option<String> {
         let responder = &self.segment(context)?.responder;
-        let local = group
-            .local_conflict()
-            .filter(|it| !group.is_vetoed_locally() && !group.answers_for(*it));
+        let is_unserved = |it: &IpAddr| !group.is_vetoed_locally() && !group.answers_for(*it);
+        let local = group.local_conflict().filter(is_unserved);
         local.map(|address| vip_conflict_message(address, &self.vip.interface)).or_else(|| {
             self.vip.addresses.iter().find_map(|it| {
                 Some(format!("cannot answer NDP for {it}: {}", responder.fault(*it)?))
@@ -68,17 +67,13 @@ impl VipGroup {
         status.occupants.extend(group.outside_occupant(now).map(|mac| (name(), mac)));
         status.faults.extend(self.interface.as_ref().err().cloned());
         status.faults.extend(self.local_conflict_warning(group));
-        status.faults.extend(
-            self.errors.values().next().map(|error| format!("vips/{}: {error}", self.vip.name)),
-        );
+        let with_group = |fault: &String| format!("vips/{}: {fault}", self.vip.name);
+        status.faults.extend(self.errors.values().next().map(with_group));
         status.faults.extend(self.advert_mismatches.warnings(now, &self.vip.name));
-        let warnings = self.warnings(group, now, context);
-        status
-            .faults
-            .extend(warnings.iter().map(|warning| format!("vips/{}: {warning}", self.vip.name)));
+        status.faults.extend(self.warnings(group, now, context).iter().map(with_group));
         self.add_claim_to_status(group, context, status);
         if let Some(fault) = self.address_fault(group, context) {
-            let line = format!("vips/{}: {fault}", self.vip.name);
+            let line = with_group(&fault);
             status.faults.extend(group.local_conflict().is_none().then(|| line.clone()));
             status.incomplete.insert(name(), line);
             status.unserved_addresses.extend(group.is_claimed().then(|| (name(), fault)));
@@ -101,10 +96,8 @@ impl VipGroup {
         context: &GroupContext<'_>,
         status: &mut LeaseStatus,
     ) {
-        let claim = match (
-            group.is_fully_claimed(),
-            group.is_partly_claimed() || group.is_about_to_claim(),
-        ) {
+        let is_pending = group.is_partly_claimed() || group.is_about_to_claim();
+        let claim = match (group.is_fully_claimed(), is_pending) {
             (true, _) => Claim::Held(group.claim_number()),
             (false, true) => Claim::Pending,
             (false, false) => Claim::Released,
@@ -122,11 +115,8 @@ impl VipGroup {
         if is_default && group.is_held_without_lease() {
             let has_taken_over =
                 group.fallback().state() == (no_quorum_fallback::State::Master { sticky: false });
-            status.unleased = status.unleased.max(Some(if has_taken_over {
-                Unleased::Vrrp
-            } else {
-                Unleased::Sticky
-            }));
+            let policy = if has_taken_over { Unleased::Vrrp } else { Unleased::Sticky };
+            status.unleased = status.unleased.max(Some(policy));
             status.unleased_priority = status.unleased_priority.max(Some(group.advert().priority));
         }
         if self.vip.attach == Attach::Responder {
@@ -135,9 +125,8 @@ impl VipGroup {
             };
             status.answering.extend(group.served_addresses().filter(is_heard));
         } else {
-            status
-                .attached
-                .extend(group.served_addresses().filter(|address| self.has_added(*address)));
+            let added = group.served_addresses().filter(|address| self.has_added(*address));
+            status.attached.extend(added);
             status.relabelled.extend(&self.relabelled);
         }
         let conflict = group.conflicting_address().map(|(address, mac)| {
@@ -145,9 +134,8 @@ impl VipGroup {
             format!("another host answers ARP or NDP for {address}{mac}")
         });
         let stranger = group.strangers(context.clock.now()).next().map(describe_stranger);
-        status
-            .address_conflicts
-            .extend(conflict.clone().or(stranger).map(|it| (self.vip.name.clone(), it)));
+        let other_user = conflict.clone().or(stranger);
+        status.address_conflicts.extend(other_user.map(|it| (self.vip.name.clone(), it)));
         let error =
             self.errors.iter().find(|(operation, _)| matches!(operation, Operation::AddAddress(_)));
         let reason = conflict.or_else(|| error.map(|(_, error)| error.clone()));
@@ -201,10 +189,8 @@ impl VipGroup {
 
     /// Returns one-line warnings about adverts, foreign masters and arbiters.
     fn warnings(&self, group: &Group, now: Mono, context: &GroupContext<'_>) -> Vec<String> {
-        let (Ok(interface), coexist, mut lines) = (&self.interface, group.coexist(), Vec::new())
-        else {
-            return Vec::new();
-        };
+        let Ok(interface) = &self.interface else { return Vec::new() };
+        let (coexist, mut lines) = (group.coexist(), Vec::new());
         if let Some(link) = self.advert_only_interface().filter(|_| group.is_missing_adverts(now)) {
             lines.push(format!("this director receives no VRRP adverts on {link}"));
         }
