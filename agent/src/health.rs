@@ -176,22 +176,16 @@ async fn propose_results<P: Proposer>(
     // Propose weights first, so that a real server recovers with its new weight. If this fails, the next probe reports
     // the weight again.
     if !weights.is_empty() {
-        proposer
-            .propose(Command::DynamicWeights(weights))
-            .await
-            .map_err(|error| (error, changes.clone()))?;
+        let outcome = proposer.propose(Command::DynamicWeights(weights)).await;
+        outcome.map_err(|error| (error, changes.clone()))?;
     }
     if !changes.is_empty() {
-        proposer
-            .propose(Command::Health(changes.clone()))
-            .await
-            .map_err(|error| (error, changes))?;
+        let outcome = proposer.propose(Command::Health(changes.clone())).await;
+        outcome.map_err(|error| (error, changes))?;
     }
     if !suspects.is_empty() {
-        proposer
-            .propose(Command::Suspect(suspects.clone()))
-            .await
-            .map_err(|error| (error, Vec::new()))?;
+        let outcome = proposer.propose(Command::Suspect(suspects.clone())).await;
+        outcome.map_err(|error| (error, Vec::new()))?;
     }
     for HealthChange { pool, real_server, fault } in suspects {
         match fault {

@@ -159,18 +159,11 @@ impl Checks {
         let CheckResources { channels, programs, .. } = &self.resources;
         let kind = match query.agent {
             Some(agent) => ProbeKind::Delegate(Arc::new(RemoteProbe::new(channels, agent, query))),
-            None => self
-                .probe_kinds
-                .get(&query.settings)
-                .cloned()
-                .unwrap_or_else(|| ProbeKind::from_check(&query.settings, programs)),
+            None if let Some(prepared) = self.probe_kinds.get(&query.settings) => prepared.clone(),
+            None => ProbeKind::from_check(&query.settings, programs),
         };
-        Probe::from_query(
-            query,
-            kind,
-            &self.vip_sockets,
-            &programs.source_candidates(&self.local_addresses),
-        )
+        let sources = programs.source_candidates(&self.local_addresses);
+        Probe::from_query(query, kind, &self.vip_sockets, &sources)
     }
 
     /// Records a probe's outcome and returns the resulting health changes.

@@ -41,11 +41,8 @@ impl AllowedPrograms {
     /// Like [`Self::new`], but also allows the scripts that the script runner starts.
     #[must_use]
     pub(crate) fn with_scripts(config: &Config) -> Self {
-        let scripts = config
-            .checks
-            .scripts
-            .keys()
-            .map(|name| (name.clone(), Runner::in_run_dir(&config.run_dir)));
+        let runner = |name: &String| (name.clone(), Runner::in_run_dir(&config.run_dir));
+        let scripts = config.checks.scripts.keys().map(runner);
         Self { script_runners: scripts.collect(), ..Self::new(&config.checks, &config.secrets) }
     }
 
@@ -111,14 +108,11 @@ impl AllowedPrograms {
         time_limit: Duration,
     ) -> Result<Secret, ProbeResult> {
         let Some(secrets) = &self.secrets else {
-            return Err(ProbeResult::NotRun(format!(
-                "{file}: secret files are not available here"
-            )));
+            let reason = format!("{file}: secret files are not available here");
+            return Err(ProbeResult::NotRun(reason));
         };
-        secrets
-            .load_within(file, time_limit)
-            .await
-            .map_err(|error| ProbeResult::NotRun(error.into()))
+        let loaded = secrets.load_within(file, time_limit).await;
+        loaded.map_err(|error| ProbeResult::NotRun(error.into()))
     }
 
     /// Runs the program or script `name` for a real server. With `dynamic`, an exit status of 2 or more gives the

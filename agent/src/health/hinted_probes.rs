@@ -51,10 +51,8 @@ impl HintedProbes {
         let limit = checks.resources.max_in_flight().div_ceil(2).saturating_sub(self.tasks.len());
         let now = checks.now();
         for hinted in checks.suspects.step(&checks.scheduler, now, limit) {
-            let (probe, hedged) = (
-                run_probe(checks.build_probe(&hinted.query)),
-                checks.second_opinion(&hinted.query),
-            );
+            let probe = run_probe(checks.build_probe(&hinted.query));
+            let hedged = checks.second_opinion(&hinted.query);
             self.tasks.spawn(async move {
                 match hedged {
                     Some(hedged) => (hinted, hedged.without_head_start().run(probe).await),

@@ -55,10 +55,8 @@ pub(crate) async fn watch_listeners(fleet: FleetHandle, hints: Hints) {
     while let Ok(has_changed) = applied.has_changed() {
         if has_changed {
             let state = applied.borrow_and_update().state.clone();
-            let watched = state
-                .member(fleet.identity.id)
-                .map(|own| watched_ports(&state, own))
-                .unwrap_or_default();
+            let own = state.member(fleet.identity.id);
+            let watched = own.map(|own| watched_ports(&state, own)).unwrap_or_default();
             listeners = listeners.filter(|_| watched == ports);
             ports = watched;
         }
@@ -88,11 +86,8 @@ fn listeners_on(ports: &BTreeSet<(Protocol, u16)>) -> Option<BTreeSet<(Protocol,
     for protocol in [Protocol::Tcp, Protocol::Udp] {
         if ports.range((protocol, 0)..=(protocol, u16::MAX)).next().is_some() {
             let sockets = listening(protocol == Protocol::Tcp)?.into_iter();
-            found.extend(
-                sockets
-                    .filter(|it| ports.contains(&(protocol, it.port())))
-                    .map(|it| (protocol, it)),
-            );
+            let watched = sockets.filter(|it| ports.contains(&(protocol, it.port())));
+            found.extend(watched.map(|it| (protocol, it)));
         }
     }
     Some(found)
@@ -105,11 +100,8 @@ fn send_hint(fleet: &FleetHandle, hint: ListenerHint, calls: &mut JoinSet<bool>)
     let others = state.members().filter(|it| it.id != fleet.identity.id);
     for member in others.filter(|it| it.is_director() || Some(it.id) == leader) {
         let (mut peer, patience) = (fleet.channels.peer_client(member), fleet.timeouts.answer);
-        calls.spawn(async move {
-            timeout(patience, peer.ping(PingRequest { hint: Some(hint), padding: Vec::new() }))
-                .await
-                .is_ok()
-        });
+        let request = PingRequest { hint: Some(hint), padding: Vec::new() };
+        calls.spawn(async move { timeout(patience, peer.ping(request)).await.is_ok() });
     }
 }
 

@@ -170,10 +170,8 @@ impl Probe {
                     (ProbeKind::Unrunnable(ProbeResult::NotRun(reason)), ProbeSource::default())
                 }
             };
-        let address = SocketAddr::new(
-            query.way.map_or(real_server, |forwarding_path| forwarding_path.vip),
-            query.target.port(),
-        );
+        let destination = query.way.map_or(real_server, |forwarding_path| forwarding_path.vip);
+        let address = SocketAddr::new(destination, query.target.port());
         Self { kind, target: Target { address, vip_path, source }, timeout: query.settings.timeout }
     }
 
@@ -224,16 +222,13 @@ impl Probe {
                 kind.describe(target.address)
             )),
         };
-        match result {
-            // Mention the VIP, because the server may still respond on its own address.
-            ProbeResult::Failed(fault) if target.vip_path.is_some() => {
-                ProbeResult::Failed(format!("through the VIP: {fault}"))
-            }
-            result @ (ProbeResult::Healthy
-            | ProbeResult::Weighted(_)
-            | ProbeResult::Failed(_)
-            | ProbeResult::NotRun(_)) => result,
+        // Mention the VIP, because the server may still respond on its own address.
+        if target.vip_path.is_some()
+            && let ProbeResult::Failed(fault) = &result
+        {
+            return ProbeResult::Failed(format!("through the VIP: {fault}"));
         }
+        result
     }
 }
 

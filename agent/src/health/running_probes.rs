@@ -64,9 +64,8 @@ impl InFlight {
         }
         let results =
             TcpConnect::poll_all(self.tcp_connects.iter().map(|(.., tcp_connect)| tcp_connect));
-        for ((query, probe, tcp_connect), polled) in
-            std::mem::take(&mut self.tcp_connects).into_iter().zip(results)
-        {
+        let connects = std::mem::take(&mut self.tcp_connects);
+        for ((query, probe, tcp_connect), polled) in connects.into_iter().zip(results) {
             match polled {
                 Some(result) => changes.extend(self.record_inline_result(checks, query, result)),
                 None => self.spawn_probe_task(checks, query, finish_tcp_probe(probe, tcp_connect)),

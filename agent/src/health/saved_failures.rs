@@ -24,12 +24,12 @@ type SavedFailures = BTreeMap<String, BTreeMap<SocketAddr, String>>;
 pub(crate) fn load(run_dir: &Path) -> LocalFailures {
     let bytes = std::fs::read(run_dir.join(FILE_NAME)).unwrap_or_default();
     let stored: SavedFailures = serde_json::from_slice(&bytes).unwrap_or_default();
-    stored
-        .into_iter()
-        .map(|(pool, failed)| {
-            (pool, failed.into_iter().map(|(address, reason)| (address, reason.into())).collect())
-        })
-        .collect()
+    let mut failures = LocalFailures::new();
+    for (pool, failed) in stored {
+        let reasons = failed.into_iter().map(|(address, reason)| (address, reason.into()));
+        failures.insert(pool, reasons.collect());
+    }
+    failures
 }
 
 /// Saves this director's health check failures whenever they change, until `shutdown` is cancelled.
@@ -51,15 +51,11 @@ pub(crate) async fn run(
 }
 
 async fn save(run_dir: &Path, failures: &LocalFailures) -> io::Result<()> {
-    let stored: SavedFailures = failures
-        .iter()
-        .map(|(pool, failed)| {
-            (
-                pool.clone(),
-                failed.iter().map(|(address, reason)| (*address, reason.to_string())).collect(),
-            )
-        })
-        .collect();
+    let mut stored = SavedFailures::new();
+    for (pool, failed) in failures {
+        let reasons = failed.iter().map(|(address, reason)| (*address, reason.to_string()));
+        stored.insert(pool.clone(), reasons.collect());
+    }
     let (path, bytes) = (run_dir.join(FILE_NAME), serde_json::to_vec(&stored)?);
     // The file need not survive a reboot, so it is not synced.
     spawn_blocking(move || atomic_file::replace(&path, &bytes, 0o666, |_| Ok(()))).await?

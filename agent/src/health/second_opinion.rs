@@ -47,11 +47,8 @@ impl Timing {
 
 impl HedgedProbe {
     pub(super) fn new(second_opinion: SecondOpinion, query: &Query, channels: &Channels) -> Self {
-        Self {
-            channels: channels.clone(),
-            second_opinion,
-            timing: Timing::for_check(&query.settings),
-        }
+        let timing = Timing::for_check(&query.settings);
+        Self { channels: channels.clone(), second_opinion, timing }
     }
 
     /// Makes the other directors probe at once.
@@ -71,10 +68,8 @@ impl HedgedProbe {
             };
             let mut peer = self.channels.peer_client(director);
             async move {
-                peer.second_opinion(request)
-                    .await
-                    .ok()
-                    .map(|it| response_to_result(it.into_inner()))
+                let response = peer.second_opinion(request).await.ok()?;
+                Some(response_to_result(response.into_inner()))
             }
         };
         let remote_probes =
@@ -87,10 +82,9 @@ async fn first_success(
     mut responses: FuturesUnordered<impl Future<Output = Option<ProbeResult>>>,
 ) -> Option<ProbeResult> {
     loop {
-        if let passed @ Some(ProbeResult::Healthy | ProbeResult::Weighted(_)) =
-            responses.next().await?
-        {
-            return passed;
+        let response = responses.next().await?;
+        if matches!(response, Some(ProbeResult::Healthy | ProbeResult::Weighted(_))) {
+            return response;
         }
     }
 }

@@ -16,13 +16,8 @@ use crate::raft::Applied;
 
 /// Runs slow start while this node is the leader or the holder, until `shutdown` is cancelled.
 pub(crate) async fn run(served_state: ServedState, shutdown: CancellationToken) {
-    leader_task::run_while(
-        ServedState::runs_health_checks,
-        served_state,
-        shutdown,
-        propose_weight_steps,
-    )
-    .await;
+    let is_active = ServedState::runs_health_checks;
+    leader_task::run_while(is_active, served_state, shutdown, propose_weight_steps).await;
 }
 
 async fn propose_weight_steps<P: Proposer>(proposer: P, mut state: watch::Receiver<Applied>) {

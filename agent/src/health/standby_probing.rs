@@ -40,10 +40,8 @@ pub(crate) async fn run(
     let task = async {
         loop {
             wait_for_probing_need(&served_state, resources.own, true).await;
-            let checks = Checks::new(
-                resources.clone(),
-                ProbeScheduler::for_standby(resources.max_in_flight()),
-            );
+            let scheduler = ProbeScheduler::for_standby(resources.max_in_flight());
+            let checks = Checks::new(resources.clone(), scheduler);
             tokio::select! {
                 biased;
                 () = wait_for_probing_need(&served_state, resources.own, false) => {}

@@ -42,9 +42,8 @@ impl TcpConnect {
             }
         };
         let drops = DropCount::read();
-        open_socket()
-            .map(|socket| Self { socket, address, drops })
-            .map_err(|error| classify_connect_error(address, &error))
+        let socket = open_socket().map_err(|error| classify_connect_error(address, &error))?;
+        Ok(Self { socket, address, drops })
     }
 
     /// Polls all connects with one system call, and returns their results in order. `None` marks a handshake in

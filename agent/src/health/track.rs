@@ -58,12 +58,10 @@ pub(crate) async fn monitor_items(
         let names_sets = config.track.items.values().any(|item| !item.sets.is_empty());
         for (name, tracker) in &config.track.items {
             running.entry(name.clone()).or_insert_with(|| {
+                let programs = &config.track.programs;
                 let monitor = ItemMonitor {
                     runner: Runner::in_run_dir(&config.run_dir),
-                    allowed_programs: AllowedPrograms::from_section(
-                        "track",
-                        &config.track.programs,
-                    ),
+                    allowed_programs: AllowedPrograms::from_section("track", programs),
                     tracked: &tracked,
                     details: &details,
                     evidence: &evidence,
@@ -88,16 +86,13 @@ pub(crate) async fn monitor_items(
             else => std::future::pending().await,
         }
         let previous = std::mem::replace(&mut config, Arc::clone(&configs.borrow_and_update()));
-        details.send_modify(|all| all.retain(|name, _| config.track.items.contains_key(name)));
-        evidence
-            .items
-            .send_modify(|all| all.retain(|name, _| config.track.items.contains_key(name)));
+        let items = &config.track.items;
+        details.send_modify(|all| all.retain(|name, _| items.contains_key(name)));
+        evidence.items.send_modify(|all| all.retain(|name, _| items.contains_key(name)));
+        let programs_changed = config.track.programs != previous.track.programs;
         for (name, old) in &previous.track.items {
-            let new = config.track.items.get(name);
-            if new != Some(old)
-                || (old.target == Target::Command
-                    && config.track.programs != previous.track.programs)
-            {
+            let new = items.get(name);
+            if new != Some(old) || (old.target == Target::Command && programs_changed) {
                 running.remove(name).iter().for_each(AbortHandle::abort);
                 tracked.send_if_modified(|readings| {
                     new.is_none() && readings.0.remove(name).is_some()
@@ -199,10 +194,8 @@ impl ItemMonitor<'_> {
             let result = timeout(probe_timeout, self.check_once()).await;
             self.runner_unreachable_since =
                 self.runner_unreachable_since.map(|now| unreachable_since.unwrap_or(now));
-            if self
-                .runner_unreachable_since
-                .is_none_or(|since| since.elapsed() >= interval + probe_timeout)
-            {
+            let is_overdue = |since: Instant| since.elapsed() >= interval + probe_timeout;
+            if self.runner_unreachable_since.is_none_or(is_overdue) {
                 return result.unwrap_or_else(|_| {
                     Err(format!("`{}`: timed out after {probe_timeout:?}", self.name))
                 });
@@ -224,10 +217,7 @@ impl ItemMonitor<'_> {
                 detail.since_unix_ms = unix_ms();
             }
         });
-        if let Reading::Fails(fault)
-        | Reading::Adds(_, Some(fault))
-        | Reading::Excludes(Some(fault)) = &reading
-        {
+        if let (_, Some(fault)) = result_of(Some(&reading)) {
             tracing::warn!(fault, "a tracked program is failing");
         } else {
             tracing::info!(name, "a tracked program is passing");
@@ -319,18 +309,15 @@ impl ItemMonitor<'_> {
                 if fails { Err(format!("{} contains {value}", path.display())) } else { Ok(()) }
             }
             // The link table is empty until it has first been read from the kernel.
-            Target::Interface(interface) => match self
-                .links
-                .clone()
-                .wait_for(|links| !links.is_empty())
-                .await
-                .map_err(|error| error.to_string())?
-                .get(interface)
-            {
-                Some(link) if link.usable() => Ok(()),
-                Some(_) => Err(format!("{interface} is down")),
-                None => Err(format!("{interface} does not exist")),
-            },
+            Target::Interface(interface) => {
+                let mut links = self.links.clone();
+                let table = links.wait_for(|links| !links.is_empty()).await;
+                match table.map_err(|error| error.to_string())?.get(interface) {
+                    Some(link) if link.usable() => Ok(()),
+                    Some(_) => Err(format!("{interface} is down")),
+                    None => Err(format!("{interface} does not exist")),
+                }
+            }
             Target::Port(address) => {
                 let connected = TcpStream::connect(address).await;
                 connected

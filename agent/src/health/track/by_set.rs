@@ -32,11 +32,10 @@ impl TrackedResults {
 
     /// Returns the mandatory items that exclude this director from only some sets.
     pub(crate) fn excluding_items(&self) -> Vec<ExcludingItem> {
-        let excluding = self
-            .1
+        let excludes = |name: &str| matches!(self.0.get(name), Some(Reading::Excludes(_)));
+        self.1
             .iter()
-            .filter(|(name, _)| matches!(self.0.get(*name), Some(Reading::Excludes(_))));
-        excluding
+            .filter(|(name, _)| excludes(name))
             .map(|(name, sets)| ExcludingItem {
                 name: name.clone(),
                 sets: sets.iter().map(ToString::to_string).collect(),

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use lvsmesh_core::failover::director_ranking::{Programs, Score};
 use lvsmesh_core::model::SetName;
 
+use super::item_status::result_of;
 use crate::config::Track;
 
 /// The current result of one tracked item.
@@ -54,14 +55,8 @@ impl TrackedResults {
     pub(crate) fn initial(track: &Track) -> Self {
         let reading =
             |mandatory: bool| if mandatory { Reading::Excludes(None) } else { Reading::Pending };
-        Self(
-            track
-                .items
-                .iter()
-                .map(|(name, item)| (name.clone(), reading(item.mandatory)))
-                .collect(),
-            ItemSets::new(),
-        )
+        let items = track.items.iter();
+        Self::new(items.map(|(name, item)| (name.clone(), reading(item.mandatory))).collect())
     }
 
     /// Returns why this director is not eligible to hold the VIPs, if a mandatory item has not passed.
@@ -94,19 +89,13 @@ impl TrackedResults {
     /// Returns one warning for each failing item, weighted or not, in any failover set.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let all = self.select(|_| true);
-        all.fault_reasons()
-            .chain(all.priority_adjustments().filter_map(|(_, reason)| reason))
-            .cloned()
-            .collect()
+        let weighted = all.priority_adjustments().filter_map(|(_, reason)| reason);
+        all.fault_reasons().chain(weighted).cloned().collect()
     }
 
     /// Returns each item's name, and its failure reason if it fails.
     pub(crate) fn failures_by_item(&self) -> BTreeMap<String, Option<String>> {
-        let failure = |reading: &Reading| match reading {
-            Reading::Pending => None,
-            Reading::Adds(_, reason) | Reading::Excludes(reason) => reason.clone(),
-            Reading::Fails(reason) => Some(reason.clone()),
-        };
+        let failure = |reading: &Reading| result_of(Some(reading)).1.cloned();
         self.0.iter().map(|(name, reading)| (name.clone(), failure(reading))).collect()
     }
 
