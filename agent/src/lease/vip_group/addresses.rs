@@ -124,8 +124,10 @@ impl VipGroup {
         }
         self.relabelled.remove(&address);
         let network = self.interface.as_ref().map_or(address.into(), |it| it.prefixes.of(address));
-        let label = self.vip.label(address);
-        let prepare = || PreparedAddress::with_prefix(ifindex, network, ADDRESS_LIFETIME, label);
+        let prepare = || {
+            let label = self.vip.label(address);
+            PreparedAddress::with_prefix(ifindex, network, ADDRESS_LIFETIME, label)
+        };
         // The guard must know the address before the kernel has it.
         self.added_addresses.entry(key).or_insert_with(|| {
             context
