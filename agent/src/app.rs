@@ -252,6 +252,8 @@ impl Agent {
         let (report, report_rx) = watch::channel(NodeReport::default());
         let current_config = watch::Sender::new(Arc::new(config.clone()));
         let started_unix_ms = unix_ms();
+        let observer =
+            Observer::new(lease.tenure.clone(), lease.outlook.clone(), report_rx.clone(), senders);
         let local = Arc::new(LocalNode {
             identity: Arc::clone(&identity),
             incarnation,
@@ -264,12 +266,7 @@ impl Agent {
             raft: raft.clone(),
             served_state: serving.clone(),
             lease: lease.clone(),
-            observer: Observer::new(
-                lease.tenure.clone(),
-                lease.outlook.clone(),
-                report_rx.clone(),
-                senders,
-            ),
+            observer,
             node_report: report_rx,
             clone_detector: CloneDetector::default(),
             joins: JoinTracker::default(),
@@ -285,10 +282,7 @@ impl Agent {
             credentials,
             key_store,
             lease_keyring,
-            ui_origin: sessions
-                .as_ref()
-                .map(|sessions| sessions.origin.clone())
-                .unwrap_or_default(),
+            ui_origin: sessions.as_ref().map(|it| it.origin.clone()).unwrap_or_default(),
         });
         let fleet = FleetHandle {
             leader: Leader::new(raft.clone(), channels.clone(), timeouts, membership.clone()),
@@ -365,15 +359,10 @@ impl Agent {
                 match request {
                     UnitRequest::Reload => reloader.lock().await.reload().await?,
                     UnitRequest::CheckCaughtUp => {
-                        let (state, raft) = (
-                            handover.fleet.applied_state(),
-                            handover.fleet.raft.status.borrow().clone(),
-                        );
-                        first_start::check_caught_up(
-                            &state,
-                            &raft,
-                            handover.readiness.borrow().links.as_ref(),
-                        )?;
+                        let state = handover.fleet.applied_state();
+                        let raft = handover.fleet.raft.status.borrow().clone();
+                        let links = handover.readiness.borrow().links.clone();
+                        first_start::check_caught_up(&state, &raft, links.as_ref())?;
                     }
                     UnitRequest::HandOver => {
                         stopping.send_replace(true);

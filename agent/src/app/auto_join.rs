@@ -70,23 +70,13 @@ async fn retry_until_joined(path: &Path, insecure: bool) {
         let Err(error) = try_join(path, &join, peer, insecure).await else { return };
         let text = chain(&error);
         if logged.insert(peer.clone(), text.clone()).as_ref() != Some(&text) {
-            tracing::warn!(
-                peer,
-                error = text,
-                hint = error.hint(),
-                "cannot join the fleet yet; retrying"
-            );
-            notify_systemd(&[NotifyState::Status(&format!(
-                "waiting to join a fleet: {}",
-                text.replace('\n', " ")
-            ))]);
+            let hint = error.hint();
+            tracing::warn!(peer, error = text, hint, "cannot join the fleet yet; retrying");
+            let status = format!("waiting to join a fleet: {}", text.replace('\n', " "));
+            notify_systemd(&[NotifyState::Status(&status)]);
         }
-        sleep(if matches!(error, BootstrapError::Refused { .. }) {
-            REFUSED_RETRY_DELAY
-        } else {
-            RETRY_DELAY
-        })
-        .await;
+        let is_refused = matches!(error, BootstrapError::Refused { .. });
+        sleep(if is_refused { REFUSED_RETRY_DELAY } else { RETRY_DELAY }).await;
     }
 }
 

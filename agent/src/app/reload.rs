@@ -74,10 +74,8 @@ impl Reloader {
         if fresh.scripts().next().is_some() {
             Runner::in_run_dir(&running.run_dir).request_config_reload().await?;
         }
-        let (restart_keys, next) = (
-            keys_needing_restart(&running, &fresh).join(", "),
-            merge_reloadable_settings(&running, fresh),
-        );
+        let restart_keys = keys_needing_restart(&running, &fresh).join(", ");
+        let next = merge_reloadable_settings(&running, fresh);
         let is_configured = |key: &str| match key.strip_prefix("notify.script.") {
             Some(name) => next.notify_scripts.contains_key(name),
             None => !next.notify.is_empty(),
@@ -98,11 +96,8 @@ impl Reloader {
         let warning = match fresh {
             Ok(fresh) if fresh == *running => None,
             Ok(fresh) => {
-                let verb = if keys_needing_restart(&running, &fresh).is_empty() {
-                    "reload"
-                } else {
-                    "restart"
-                };
+                let is_reloadable = keys_needing_restart(&running, &fresh).is_empty();
+                let verb = if is_reloadable { "reload" } else { "restart" };
                 Some(format!("agent.toml has changed; apply it with `systemctl {verb} lvs-agent`"))
             }
             // The error quotes the file, which may contain passwords.

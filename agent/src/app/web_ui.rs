@@ -1,6 +1,5 @@
 //! Prepares the web UI: its origin, its TLS certificate and its login sessions.
 
-use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::Arc;
@@ -31,12 +30,8 @@ pub(super) fn open_sessions(
     };
     let scheme = if uses_tls { "https" } else { "http" };
     let origin = format!("{scheme}://{}", ui_host(config, listen));
-    let to_app_error = |error: io::Error| {
-        system_error(format!("store the session key in {}", dir.display()))(error)
-    };
-    Sessions::open(fleet, &dir.join("secret"), origin, certificate.map(Arc::new))
-        .map(Some)
-        .map_err(to_app_error)
+    let sessions = Sessions::open(fleet, &dir.join("secret"), origin, certificate.map(Arc::new));
+    sessions.map(Some).map_err(system_error(format!("store the session key in {}", dir.display())))
 }
 
 /// Returns the host and port at which browsers reach the web UI.

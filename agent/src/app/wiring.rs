@@ -228,6 +228,7 @@ impl<'a> Wiring<'a> {
         guard: Option<Guard>,
     ) -> watch::Receiver<reconcile::Links> {
         let (fleet, interfaces) = (&self.handles.fleet, &self.local_node.startup_config.interfaces);
+        let stop = || self.shutdown_token();
         let (links_sender, links) = watch::channel(reconcile::Links::default());
         let (kernel_events_tx, kernel_events) = mpsc::channel(reconcile::KERNEL_EVENT_CAPACITY);
         let (reinsert_tx, reinsert_rx) = mpsc::channel(1);
@@ -251,16 +252,10 @@ impl<'a> Wiring<'a> {
                 reconciled: report.subscribe(),
                 report: published,
             };
-            spawn.spawn_task(
-                "mandatory tracking",
-                mandatory_tracking::run(mandatory, self.shutdown_token()),
-            );
+            spawn.spawn_task("mandatory tracking", mandatory_tracking::run(mandatory, stop()));
             let (sender, routing_state) = watch::channel(applied.borrow().clone());
-            let rollback = routing_rollback::run(
-                self.fleet(),
-                sender,
-                self.observer_senders.faults.reverted_revision.clone(),
-            );
+            let reverted_revision = self.observer_senders.faults.reverted_revision.clone();
+            let rollback = routing_rollback::run(self.fleet(), sender, reverted_revision);
             spawn.spawn_task("rollback of routes", self.until_shutdown(rollback));
             let routing = reconcile::routing::Routing {
                 own: fleet.identity.id,
@@ -275,14 +270,9 @@ impl<'a> Wiring<'a> {
             let on_progress = move |groups: &BTreeSet<String>| {
                 lease.send_command(LeaseCommand::RoutesInstalled(groups.clone()));
             };
-            spawn.spawn_task(
-                "VIP routes",
-                routing.run_with_progress(
-                    self.groups_with_routes.clone(),
-                    on_progress,
-                    self.shutdown_token(),
-                ),
-            );
+            let task =
+                routing.run_with_progress(self.groups_with_routes.clone(), on_progress, stop());
+            spawn.spawn_task("VIP routes", task);
             let routed = routed_vips::RoutedVips {
                 fleet: self.fleet(),
                 reconciler_rounds: self.routed_rounds.subscribe(),
@@ -293,7 +283,7 @@ impl<'a> Wiring<'a> {
                 reorder_requests: reinsert_tx.clone(),
                 routes: self.observer_senders.routes.clone(),
             };
-            spawn.spawn_task("routed VIPs", routed_vips::run(routed, self.shutdown_token()));
+            spawn.spawn_task("routed VIPs", routed_vips::run(routed, stop()));
             let trials = TrialObserverTask {
                 own_id: fleet.identity.id,
                 interfaces: interfaces.clone(),
@@ -318,38 +308,25 @@ impl<'a> Wiring<'a> {
             report,
             routed: self.routed_rounds.clone(),
         };
-        spawn.spawn_task(
-            "local failures",
-            reconcile::local_health_overlay::run(
-                served,
-                routed_results,
-                applied_sender,
-                self.shutdown_token(),
-            ),
-        );
-        spawn.spawn_task(
-            "kernel monitor",
-            reconcile::monitor(links_sender, kernel_events_tx, self.shutdown_token()),
-        );
-        let (mut applied, stop) = (reconciler.applied.clone(), self.shutdown_token());
+        let overlay =
+            reconcile::local_health_overlay::run(served, routed_results, applied_sender, stop());
+        spawn.spawn_task("local failures", overlay);
+        let monitor = reconcile::monitor(links_sender, kernel_events_tx, stop());
+        spawn.spawn_task("kernel monitor", monitor);
+        let (mut applied, shutdown) = (reconciler.applied.clone(), stop());
         spawn.spawn_fallible_task("reconciler", async move {
             // Wait for the first applied entry: a joining node has only the member list, while its kernel may already
             // be serving.
             let joined =
                 async { applied.wait_for(|applied| applied.state.applied() > 0).await.is_ok() };
-            match stop.run_until_cancelled(joined).await {
-                Some(true) => reconcile::run(reconciler, stop).await,
+            match shutdown.run_until_cancelled(joined).await {
+                Some(true) => reconcile::run(reconciler, shutdown).await,
                 Some(false) | None => Ok(()),
             }
         });
-        spawn.spawn_task(
-            "hash order",
-            self.when_director_or_voter(hash_scheduler_sync::run(
-                self.handles.hash_scheduler_sync.clone(),
-                reinsert_tx,
-                self.shutdown_token(),
-            )),
-        );
+        let hash_order = self.handles.hash_scheduler_sync.clone();
+        let task = hash_scheduler_sync::run(hash_order, reinsert_tx, stop());
+        spawn.spawn_task("hash order", self.when_director_or_voter(task));
         links
     }
 
@@ -360,6 +337,7 @@ impl<'a> Wiring<'a> {
     ) {
         let LocalNode { startup_config, served_state, health_view, tracked_results, .. } =
             &*self.local_node;
+        let stop = || self.shutdown_token();
         let resources = health::CheckResources {
             own: self.local_node.identity.id,
             files: raise_open_file_limit(),
@@ -374,14 +352,10 @@ impl<'a> Wiring<'a> {
             resources.clone(),
             Arc::clone(health_view),
             self.observer_senders.routed_results.clone(),
-            self.shutdown_token(),
+            stop(),
         );
-        let probes = health::run(
-            served_state.clone(),
-            resources,
-            self.observer_senders.check_progress.clone(),
-            self.shutdown_token(),
-        );
+        let progress = self.observer_senders.check_progress.clone();
+        let probes = health::run(served_state.clone(), resources, progress, stop());
         spawn.spawn_on_own_thread("health checks", async {
             ((), ()) = tokio::join!(probes, standby);
         });
@@ -394,23 +368,17 @@ impl<'a> Wiring<'a> {
         }
         let (run_dir, results) =
             (startup_config.run_dir.clone(), self.observer_senders.routed_results.subscribe());
-        spawn.spawn_task(
-            "saved failures",
-            health::saved_failures::run(run_dir, results, self.shutdown_token()),
+        spawn.spawn_task("saved failures", health::saved_failures::run(run_dir, results, stop()));
+        spawn.spawn_task("slow start", slow_start::run(served_state.clone(), stop()));
+        let tracking = health::track::monitor_items(
+            self.local_node.current_config.clone(),
+            self.local_node.raft.state.clone(),
+            tracked_results.clone(),
+            self.local_node.tracked_details.clone(),
+            self.local_node.observer.evidence.clone(),
+            links,
         );
-        spawn
-            .spawn_task("slow start", slow_start::run(served_state.clone(), self.shutdown_token()));
-        spawn.spawn_task(
-            "tracking",
-            self.until_shutdown(health::track::monitor_items(
-                self.local_node.current_config.clone(),
-                self.local_node.raft.state.clone(),
-                tracked_results.clone(),
-                self.local_node.tracked_details.clone(),
-                self.local_node.observer.evidence.clone(),
-                links,
-            )),
-        );
+        spawn.spawn_task("tracking", self.until_shutdown(tracking));
     }
 
     /// Spawns discovery, publishing and notifications. `stopping` becomes true before the handover of a clean shutdown.
@@ -419,48 +387,22 @@ impl<'a> Wiring<'a> {
         spawn: &mut Spawner<'_>,
         stopping: &watch::Receiver<bool>,
     ) {
-        let LocalNode {
-            startup_config,
-            served_state,
-            observer,
-            discovery_warnings,
-            notification_failures,
-            registry_failures,
-            ..
-        } = &*self.local_node;
+        let LocalNode { startup_config, served_state, observer, .. } = &*self.local_node;
+        let stop = || self.shutdown_token();
         let secrets = || Secrets::below(&startup_config.secrets);
+        let warnings = self.local_node.discovery_warnings.clone();
         let push_queues = self.handles.pool_sync.push_queues.clone();
-        spawn.spawn_task(
-            "discovery",
-            discovery::run(
-                self.fleet(),
-                discovery_warnings.clone(),
-                push_queues,
-                secrets(),
-                self.handles.on_demand_checks.clone(),
-                self.shutdown_token(),
-            ),
-        );
-        spawn.spawn_task(
-            "publishing",
-            service_registration::run(
-                self.fleet(),
-                observer.clone(),
-                registry_failures.clone(),
-                secrets(),
-                self.shutdown_token(),
-            ),
-        );
-        spawn.spawn_task(
-            "notifications",
-            delivery::run(
-                served_state.clone(),
-                observer.clone(),
-                notification_failures.clone(),
-                secrets(),
-                self.shutdown_token(),
-            ),
-        );
+        let checks = self.handles.on_demand_checks.clone();
+        let task = discovery::run(self.fleet(), warnings, push_queues, secrets(), checks, stop());
+        spawn.spawn_task("discovery", task);
+        let failures = self.local_node.registry_failures.clone();
+        let task =
+            service_registration::run(self.fleet(), observer.clone(), failures, secrets(), stop());
+        spawn.spawn_task("publishing", task);
+        let failures = self.local_node.notification_failures.clone();
+        let task =
+            delivery::run(served_state.clone(), observer.clone(), failures, secrets(), stop());
+        spawn.spawn_task("notifications", task);
 
         let hooks = hooks::Hooks {
             groups_with_routes: self.groups_with_routes.clone(),
@@ -482,10 +424,7 @@ impl<'a> Wiring<'a> {
         };
         let scripts = hooks::Subscriber::of_scripts(&startup_config.notify_scripts, stopping);
         for subscriber in [command, fifo].into_iter().chain(scripts) {
-            spawn.spawn_task(
-                "notify hooks",
-                hooks::run(subscriber, hooks.clone(), self.shutdown_token()),
-            );
+            spawn.spawn_task("notify hooks", hooks::run(subscriber, hooks.clone(), stop()));
         }
     }
 
@@ -497,29 +436,20 @@ impl<'a> Wiring<'a> {
     }
 
     pub(super) fn spawn_controllers(&self, spawn: &mut Spawner<'_>, telemetry: &Telemetry) {
-        let LocalNode {
-            identity,
-            startup_config,
-            raft,
-            served_state,
-            lease,
-            node_report,
-            observer,
-            ..
-        } = &*self.local_node;
+        let LocalNode { identity, startup_config, raft, lease, node_report, observer, .. } =
+            &*self.local_node;
         let (handles, stop) = (&self.handles, || self.shutdown_token());
         let (own_id, name, interfaces) = (identity.id, &identity.name, &startup_config.interfaces);
-        spawn.spawn_task(
-            "election priority",
-            election_priority::run(
-                own_id,
-                interfaces.clone(),
-                raft.clone(),
-                node_report.clone(),
-                lease.clone(),
-                stop(),
-            ),
+        let senders = self.observer_senders;
+        let priority = election_priority::run(
+            own_id,
+            interfaces.clone(),
+            raft.clone(),
+            node_report.clone(),
+            lease.clone(),
+            stop(),
         );
+        spawn.spawn_task("election priority", priority);
         let membership = membership::Membership {
             fleet: self.fleet(),
             resignations: handles.voter_shutdown_notices.clone(),
@@ -537,38 +467,21 @@ impl<'a> Wiring<'a> {
         let hold_changes =
             record_hold_changes(self.fleet(), self.local_node.hold_changed_unix_ms.clone());
         spawn.spawn_task("hold changes", self.until_shutdown(hold_changes));
-        let consent = sole_voter_consent::run(
-            self.fleet(),
-            self.observer_senders.faults.awaiting_consent.clone(),
-        );
-        spawn.spawn_task(
-            "sole voter consent",
-            self.when_director_or_voter(self.until_shutdown(consent)),
-        );
-        let comparison =
-            divergence::run(self.fleet(), self.observer_senders.faults.diverged_nodes.clone());
-        spawn.spawn_task(
-            "divergence check",
-            self.when_director_or_voter(self.until_shutdown(comparison)),
-        );
+        let task = sole_voter_consent::run(self.fleet(), senders.faults.awaiting_consent.clone());
+        let task = self.when_director_or_voter(self.until_shutdown(task));
+        spawn.spawn_task("sole voter consent", task);
+        let task = divergence::run(self.fleet(), senders.faults.diverged_nodes.clone());
+        let task = self.when_director_or_voter(self.until_shutdown(task));
+        spawn.spawn_task("divergence check", task);
         spawn.spawn_task("idle channels", handles.fleet.channels.clone().close_idle(stop()));
         spawn.spawn_task("membership check", removal_detection::run(membership_check, stop()));
         spawn
             .spawn_task("commit of local changes", local_journal_commit::run(self.fleet(), stop()));
         spawn.spawn_task("removed real servers", discovery::removals::run(self.fleet(), stop()));
-        spawn.spawn_task(
-            "override expiry",
-            override_expiry::run(served_state.clone(), name.clone(), stop()),
-        );
-        spawn.spawn_task(
-            "automatic rollback",
-            self.when_director_or_voter(auto_rollback::run(
-                raft.clone(),
-                observer.clone(),
-                name.clone(),
-                stop(),
-            )),
-        );
+        let task = override_expiry::run(self.local_node.served_state.clone(), name.clone(), stop());
+        spawn.spawn_task("override expiry", task);
+        let task = auto_rollback::run(raft.clone(), observer.clone(), name.clone(), stop());
+        spawn.spawn_task("automatic rollback", self.when_director_or_voter(task));
         let reporter = real_server_readiness::ReadinessReporter {
             fleet: self.fleet(),
             report: node_report.clone(),
@@ -580,32 +493,18 @@ impl<'a> Wiring<'a> {
             notification_failures: self.local_node.notification_failures.clone(),
             registry_failures: self.local_node.registry_failures.clone(),
             observer: observer.clone(),
-            other_path_faults: self.observer_senders.other_path_faults.clone(),
-            outages: self.observer_senders.outages.clone(),
+            other_path_faults: senders.other_path_faults.clone(),
+            outages: senders.outages.clone(),
         };
-        spawn.spawn_task(
-            "event monitor",
-            self.when_director_or_voter(cluster_event_recorder::run(monitor, stop())),
-        );
-        spawn.spawn_task(
-            "failback",
-            self.when_director_or_voter(failback::run(handles.handover.clone(), stop())),
-        );
-        spawn.spawn_task(
-            "ranking",
-            self.when_director_or_voter(self.until_shutdown(director_ranking::rank_directors(
-                handles.handover.clone(),
-                self.observer_senders.failover_state.clone(),
-            ))),
-        );
-        spawn.spawn_task(
-            "failover traces",
-            self.when_director_or_voter(failover_trace::run(
-                self.fleet(),
-                telemetry.tracer(),
-                stop(),
-            )),
-        );
+        let task = cluster_event_recorder::run(monitor, stop());
+        spawn.spawn_task("event monitor", self.when_director_or_voter(task));
+        let task = failback::run(handles.handover.clone(), stop());
+        spawn.spawn_task("failback", self.when_director_or_voter(task));
+        let failover_state = senders.failover_state.clone();
+        let task = director_ranking::rank_directors(handles.handover.clone(), failover_state);
+        spawn.spawn_task("ranking", self.when_director_or_voter(self.until_shutdown(task)));
+        let task = failover_trace::run(self.fleet(), telemetry.tracer(), stop());
+        spawn.spawn_task("failover traces", self.when_director_or_voter(task));
         if telemetry.exports_traces {
             let task = release_trace::run(self.fleet(), telemetry.tracer(), stop());
             spawn.spawn_task("release traces", self.when_director_or_voter(task));
@@ -626,17 +525,15 @@ impl<'a> Wiring<'a> {
             let authority = set_authority::run(self.fleet(), observer.failover_state.clone());
             spawn.spawn_task("set authority", self.until_shutdown(authority));
             spawn.spawn_task("data path", handles.data_path.clone().run(stop()));
-            // On its own thread, because listing routes and addresses blocks.
-            spawn.spawn_on_own_thread(
-                "uplink probes",
-                self.until_shutdown(uplinks::probe_uplinks(
-                    raft.clone(),
-                    handles.fleet.lease.clone(),
-                    interfaces.clone(),
-                    observer.clone(),
-                    self.observer_senders.uplinks.clone(),
-                )),
+            let probes = uplinks::probe_uplinks(
+                raft.clone(),
+                handles.fleet.lease.clone(),
+                interfaces.clone(),
+                observer.clone(),
+                senders.uplinks.clone(),
             );
+            // On its own thread, because listing routes and addresses blocks.
+            spawn.spawn_on_own_thread("uplink probes", self.until_shutdown(probes));
         }
     }
 
@@ -650,10 +547,8 @@ impl<'a> Wiring<'a> {
         telemetry: &Telemetry,
     ) {
         let sources = || self.metric_sources.clone();
-        spawn.spawn_task(
-            "status for metrics",
-            self.until_shutdown(sources().status.run(self.fleet())),
-        );
+        let status = sources().status.run(self.fleet());
+        spawn.spawn_task("status for metrics", self.until_shutdown(status));
         if let Some(meter) = telemetry.meter() {
             metrics::export(&meter, &self.metric_sources);
             spawn.spawn_task("IPVS counters", sources().run_traffic_refresh(self.shutdown_token()));
