@@ -125,7 +125,7 @@ const TRAFFIC_REFRESH_INTERVAL: Duration = Duration::from_secs(15);
 #[rustfmt::skip]
 const METRICS: &[Measure] = &[
     gauge("build", "Always 1, with the agent's version as a label", |s| {
-        labelled_sample(&[("version", env!("CARGO_PKG_VERSION")), ("node", &s.node)], 1.0)
+        vec![labelled_sample(&[("version", env!("CARGO_PKG_VERSION")), ("node", &s.node)], 1.0)]
     }),
     gauge("revision", "Revision of the desired state that this node has applied", |s| value_sample(s.raft.state.borrow().state.revision())),
     gauge("raft.term", "Current Raft term", |s| value_sample(raft_status(s).term)),
@@ -213,7 +213,7 @@ const METRICS: &[Measure] = &[
     gauge("service.path_failing",
         "1 while clients' connections or probes of the service fail through this director; absent otherwise",
         |s| s.observer.own_path_faults.borrow().iter().filter(|(_, fault)| !fault.is_warning)
-            .flat_map(|(name, _)| labelled_sample(&[("service", name)], 1.0)).collect()),
+            .map(|(name, _)| labelled_sample(&[("service", name)], 1.0)).collect()),
     gauge("vip.verdict", "1 for the VIP group's current health, with the same values and exporters as for a service",
         |s| samples_if_holder_or_leader(s, fleet_state::vip_verdict_samples)),
     gauge("vip.reason", "1 for the reason why the VIP group is not fully healthy; absent otherwise",
@@ -326,10 +326,12 @@ fn holding_mode_samples(sources: &Sources) -> Vec<Sample> {
     let unleased = sources.lease.outlook.borrow().unleased;
     let kinds = [None, Some(Unleased::Sticky), Some(Unleased::Vrrp)];
     let sample = |kind: Option<Unleased>| {
-        let value = if is_holder && kind == unleased { 1.0 } else { 0.0 };
-        labelled_sample(&[("kind", kind.map_or("lease", Unleased::name))], value)
+        labelled_sample(
+            &[("kind", kind.map_or("lease", Unleased::name))],
+            is_holder && kind == unleased,
+        )
     };
-    kinds.into_iter().flat_map(sample).collect()
+    kinds.map(sample).into()
 }
 
 /// Every set has a sample from the start, so that its first failover shows as an increase.
@@ -353,22 +355,13 @@ fn dropped_telemetry_samples() -> Vec<Sample> {
 
 fn link_loss_samples(sources: &Sources) -> Vec<Sample> {
     let links = sources.lease.counters.link_loss_by_name(&served_state(sources));
-    links
-        .iter()
-        .flat_map(|(voter, loss)| {
-            labelled_sample(&[("voter", voter)], f64::from(loss.percent) / 100.0)
-        })
-        .collect()
+    let ratios = links.iter().map(|(voter, loss)| (voter, f64::from(loss.percent) / 100.0));
+    ratios.map(|(voter, ratio)| labelled_sample(&[("voter", voter)], ratio)).collect()
 }
 
 fn tracked_item_samples(sources: &Sources) -> Vec<Sample> {
     let items = &sources.observer.failover_state.borrow().tracked_item_failures;
-    items
-        .iter()
-        .flat_map(|(item, failure)| {
-            labelled_sample(&[("item", item)], f64::from(failure.is_some()))
-        })
-        .collect()
+    items.iter().map(|(item, fault)| labelled_sample(&[("item", item)], fault.is_some())).collect()
 }
 
 fn served_state(sources: &Sources) -> Arc<State> {

@@ -26,7 +26,7 @@ pub(super) fn real_server_up_samples(state: &State) -> Vec<Sample> {
             let address = SocketAddr::new(real_server.address, real_server.port);
             let is_up = state.fault(&pool.name, address).is_none();
             let labels = [("pool", pool.name.as_str()), ("real_server", &address.to_string())];
-            samples.extend(labelled_sample(&labels, f64::from(u8::from(is_up))));
+            samples.push(labelled_sample(&labels, is_up));
         }
     }
     samples
@@ -36,15 +36,13 @@ pub(super) fn suspect_samples(state: &State) -> Vec<Sample> {
     let sample = |(pool, address, _): (&str, SocketAddr, &str)| {
         labelled_sample(&[("pool", pool), ("real_server", &address.to_string())], 1.0)
     };
-    state.suspects().flat_map(sample).collect()
+    state.suspects().map(sample).collect()
 }
 
 /// Returns, for each service whose pool has a sorry pool, whether the sorry pool is serving.
 pub(super) fn sorry_pool_samples(state: &State) -> Vec<Sample> {
-    let sample = |(service, is_serving): (&str, bool)| {
-        labelled_sample(&[("service", service)], f64::from(u8::from(is_serving)))
-    };
-    sorry_pool_activity(state).into_iter().flat_map(sample).collect()
+    let services = sorry_pool_activity(state).into_iter();
+    services.map(|(name, is_serving)| labelled_sample(&[("service", name)], is_serving)).collect()
 }
 
 /// Returns whether this node holds each failover set that has a VIP group, if the fleet has named sets. Every node has
@@ -53,10 +51,8 @@ pub(super) fn set_holding_samples(state: &State, held: &BTreeSet<SetName>) -> Ve
     if !state.document().has_named_sets() {
         return Vec::new();
     }
-    let sample = |set: &SetName| {
-        labelled_sample(&[("set", &set.to_string())], f64::from(held.contains(set)))
-    };
-    state.document().failover_sets().into_iter().flat_map(sample).collect()
+    let sample = |set: &SetName| labelled_sample(&[("set", &set.to_string())], held.contains(set));
+    state.document().failover_sets().into_iter().map(sample).collect()
 }
 
 /// Returns one sample for each service of `groups` and health verdict, with the value 1 for the current verdict.
@@ -81,31 +77,22 @@ pub(super) fn vip_verdict_samples(
     groups: &BTreeSet<&str>,
 ) -> Vec<Sample> {
     let level = |group: &str| facts.of_group(group).map_or(Level::Serving, |reason| reason.level());
-    state
-        .document()
-        .vips
-        .iter()
-        .filter(|vip| groups.contains(vip.name.as_str()))
-        .flat_map(|vip| verdict_level_samples(("vip", &vip.name), level(&vip.name)))
-        .collect()
+    let vips = state.document().vips.iter().filter(|vip| groups.contains(vip.name.as_str()));
+    vips.flat_map(|vip| verdict_level_samples(("vip", &vip.name), level(&vip.name))).collect()
 }
 
 /// Returns one sample for each of `groups` that is not fully healthy, with the kind of its worst reason.
 pub(super) fn vip_reason_samples(_: &State, facts: &Facts, groups: &BTreeSet<&str>) -> Vec<Sample> {
     let reasons = groups.iter().filter_map(|group| Some((*group, facts.of_group(group)?)));
     reasons
-        .flat_map(|(group, reason)| {
-            labelled_sample(&[("vip", group), ("reason", reason.kind())], 1.0)
-        })
+        .map(|(group, reason)| labelled_sample(&[("vip", group), ("reason", reason.kind())], 1.0))
         .collect()
 }
 
 fn verdict_level_samples(object: (&'static str, &str), current: Level) -> Vec<Sample> {
-    Level::ALL
-        .map(|level| {
-            labelled_sample(&[object, ("verdict", level.name())], f64::from(level == current))
-        })
-        .concat()
+    let sample =
+        |level: Level| labelled_sample(&[object, ("verdict", level.name())], level == current);
+    Level::ALL.map(sample).into()
 }
 
 /// Returns whether each pool's discovery is paused, or with `or_failing` not in sync for any reason. Skips sources that
@@ -118,35 +105,29 @@ pub(super) fn discovery_samples(sources: &Sources, or_failing: bool) -> Vec<Samp
     let has_holder = !raft_status(sources).is_voter() || nodes.any(|node| node.hold != Hold::No);
     let discovered = state.document().pools.iter().filter_map(|pool| state.discovered(&pool.name));
     discovered
-        .flat_map(|it| {
+        .map(|it| {
             let is_paused = !has_leader && discovery_pause(&state, &it.pool, has_holder).is_some();
             let is_failing = or_failing && it.status != SourceStatus::Synced;
-            labelled_sample(&[("pool", &it.pool)], f64::from(is_paused || is_failing))
+            labelled_sample(&[("pool", &it.pool)], is_paused || is_failing)
         })
         .collect()
 }
 
 pub(super) fn operator_expiry_samples(state: &State) -> Vec<Sample> {
     let sample = |it: &LongLivedCertificate<'_>| {
-        labelled_sample(
-            &[("operator", &it.operator.name)],
-            f64::from(it.finding(unix_ms()).is_some()),
-        )
+        labelled_sample(&[("operator", &it.operator.name)], it.finding(unix_ms()).is_some())
     };
-    LongLivedCertificate::all(state).iter().flat_map(sample).collect()
+    LongLivedCertificate::all(state).iter().map(sample).collect()
 }
 
 pub(super) fn node_ready_samples(state: &State) -> Vec<Sample> {
-    state
-        .members()
-        .filter(|member| member.is_real_server())
-        .flat_map(|member| {
-            let ready = state
-                .readiness(member.id)
-                .is_some_and(|readiness| readiness.fault.is_none() && !readiness.is_adopted());
-            labelled_sample(&[("node_name", &member.name)], f64::from(u8::from(ready)))
-        })
-        .collect()
+    let mut samples = Vec::new();
+    for member in state.members().filter(|member| member.is_real_server()) {
+        let readiness = state.readiness(member.id);
+        let is_ready = readiness.is_some_and(|it| it.fault.is_none() && !it.is_adopted());
+        samples.push(labelled_sample(&[("node_name", &member.name)], is_ready));
+    }
+    samples
 }
 
 #[cfg(test)]
@@ -162,6 +143,6 @@ mod tests {
             set_holding_samples(&TestFleet::with_document(document_with_named_set()).state, &held);
         let expected =
             [labelled_sample(&[("set", "default")], 0.0), labelled_sample(&[("set", "db")], 1.0)];
-        assert_eq!(samples, expected.concat());
+        assert_eq!(samples, expected);
     }
 }

@@ -51,14 +51,14 @@ impl LatestStatus {
 
 #[must_use]
 pub fn state_samples(status: &StatusResponse) -> Vec<Sample> {
-    status.summary.iter().flat_map(|it| labelled_sample(&[("state", &it.state)], 1.0)).collect()
+    status.summary.iter().map(|it| labelled_sample(&[("state", &it.state)], 1.0)).collect()
 }
 
 #[must_use]
 pub fn director_samples(status: &StatusResponse) -> Vec<Sample> {
     let directors = status.nodes.iter().filter(|it| !it.state.is_empty());
     directors
-        .flat_map(|it| labelled_sample(&[("director", &it.name), ("state", &it.state)], 1.0))
+        .map(|it| labelled_sample(&[("director", &it.name), ("state", &it.state)], 1.0))
         .collect()
 }
 
@@ -79,7 +79,7 @@ pub fn cause_samples(status: &StatusResponse) -> Vec<Sample> {
     }
     counts
         .iter()
-        .flat_map(|((weight, nodes), count)| {
+        .map(|((weight, nodes), count)| {
             labelled_sample(&[("weight", weight), ("nodes", nodes)], *count)
         })
         .collect()

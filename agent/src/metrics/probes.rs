@@ -20,10 +20,8 @@ pub(super) fn router(sources: Sources) -> Router {
         if last_progress.0 != counters.turns.get() {
             *last_progress = (counters.turns.get(), Instant::now());
         }
-        probe_response(
-            (last_progress.1.elapsed() >= STALL_TIMEOUT)
-                .then(|| "the lease thread is stalled".to_owned()),
-        )
+        let is_stalled = last_progress.1.elapsed() >= STALL_TIMEOUT;
+        probe_response(is_stalled.then(|| "the lease thread is stalled".to_owned()))
     };
     let readiness_handler = move || {
         let converging =

@@ -17,40 +17,28 @@ pub(super) fn vip_group_count_samples(state: &State) -> Vec<Sample> {
 }
 
 pub(super) fn should_announce_samples(state: &State, node: &str) -> Vec<Sample> {
-    let own = state
-        .document()
-        .routed()
+    let groups = state.document().routed();
+    let own = groups
         .filter_map(|vip| Some((vip, directors(state, vip).find(|it| it.member.name == node)?)));
-    own.flat_map(|(vip, own)| labelled_sample(&[("vip", &vip.name)], f64::from(!own.drained)))
-        .collect()
+    own.map(|(vip, own)| labelled_sample(&[("vip", &vip.name)], !own.drained)).collect()
 }
 
 pub(super) fn route_state_samples(routes: &OwnRoutes) -> Vec<Sample> {
     let samples = routes.routes_by_group.iter().flat_map(|(vip, own)| {
-        Announcement::ALL.map(|it| {
-            labelled_sample(
-                &[("vip", vip), ("state", it.name())],
-                f64::from(own.report.route.announcement == it),
-            )
-        })
+        let current = own.report.route.announcement;
+        Announcement::ALL
+            .map(|it| labelled_sample(&[("vip", vip), ("state", it.name())], it == current))
     });
-    samples.flatten().collect()
+    samples.collect()
 }
 
 pub(super) fn route_exported_samples(routes: &OwnRoutes) -> Vec<Sample> {
-    let exports = routes
-        .routes_by_group
-        .iter()
-        .map(|(vip, own)| (vip, own.report.route.export))
-        .filter(|(_, it)| *it != Export::Unchecked);
-    exports
-        .flat_map(|(vip, it)| labelled_sample(&[("vip", vip)], f64::from(it == Export::Yes)))
-        .collect()
+    let exports = routes.routes_by_group.iter().map(|(vip, own)| (vip, own.report.route.export));
+    let checked = exports.filter(|(_, it)| *it != Export::Unchecked);
+    checked.map(|(vip, it)| labelled_sample(&[("vip", vip)], it == Export::Yes)).collect()
 }
 
 pub(super) fn bgp_session_samples(routes: &OwnRoutes) -> Vec<Sample> {
     let sessions = routes.bgp_sessions.iter().flatten().flatten();
-    sessions
-        .flat_map(|it| labelled_sample(&[("session", &it.name)], f64::from(it.is_established())))
-        .collect()
+    sessions.map(|it| labelled_sample(&[("session", &it.name)], it.is_established())).collect()
 }

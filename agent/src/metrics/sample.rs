@@ -30,9 +30,7 @@ pub(super) fn bool_sample(value: bool) -> Vec<Sample> {
     value_sample(u64::from(value))
 }
 
-pub(super) fn labelled_sample(labels: &[(&'static str, &str)], value: f64) -> Vec<Sample> {
-    vec![Sample {
-        labels: labels.iter().map(|(key, text)| (*key, (*text).to_owned())).collect(),
-        value,
-    }]
+pub(super) fn labelled_sample(labels: &[(&'static str, &str)], value: impl Into<f64>) -> Sample {
+    let labels = labels.iter().map(|(key, text)| (*key, (*text).to_owned())).collect();
+    Sample { labels, value: value.into() }
 }

@@ -91,14 +91,12 @@ impl Traffic {
             Ok::<_, KernelError>((ipvs.list().await?, ipvs.info().await?))
         };
         match read.await {
-            Ok((listing, info)) => self.store(TrafficSnapshot {
-                connection_table: Some(ConnectionTable::new(&listing, info.connection_table_size)),
-                ..TrafficSnapshot::aggregate(
-                    &listing,
-                    &service_names_by_key(state),
-                    self.max_real_servers,
-                )
-            }),
+            Ok((listing, info)) => {
+                let names = service_names_by_key(state);
+                let sums = TrafficSnapshot::aggregate(&listing, &names, self.max_real_servers);
+                let table = ConnectionTable::new(&listing, info.connection_table_size);
+                self.store(TrafficSnapshot { connection_table: Some(table), ..sums });
+            }
             Err(error) => tracing::debug!(error = chain(&error), "cannot read the IPVS counters"),
         }
         *last_read_at = Some(Instant::now());
@@ -174,20 +172,15 @@ impl TrafficSnapshot {
         let mut snapshot = Self::default();
         for (key, service) in &listing.table {
             let Some(&name) = names.get(key) else { continue };
-            let service_statistics = listing.services.get(key).copied().unwrap_or_default();
-            add_statistics(
-                snapshot.services.entry(name.to_owned()).or_default(),
-                service_statistics,
-            );
+            let statistics = listing.services.get(key).copied().unwrap_or_default();
+            add_statistics(snapshot.services.entry(name.to_owned()).or_default(), statistics);
             for (&address, settings) in &service.destinations {
                 let destination_key = (*key, address);
                 let connections =
                     listing.counters.get(&destination_key).copied().unwrap_or_default();
                 let sum = snapshot.real_servers.entry((name.to_owned(), address)).or_default();
-                add_statistics(
-                    &mut sum.statistics,
-                    listing.destinations.get(&destination_key).copied().unwrap_or_default(),
-                );
+                let statistics = listing.destinations.get(&destination_key).copied();
+                add_statistics(&mut sum.statistics, statistics.unwrap_or_default());
                 sum.active_connections += u64::from(connections.active);
                 sum.inactive_connections += u64::from(connections.inactive);
                 sum.weight = u64::from(settings.weight);
