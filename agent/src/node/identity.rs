@@ -173,6 +173,7 @@ impl Identity {
     ///
     /// If the file cannot be written.
     pub fn store(&self, dir: &Path) -> Result<(), IdentityError> {
+        let more_keys = self.more_lease_keys.iter().map(|key| (key.id, HEX.encode(&key.secret)));
         let stored = IdentityFile {
             id: self.id.0,
             name: self.name.clone(),
@@ -180,11 +181,7 @@ impl Identity {
             lease_key_id: self.lease_key.id,
             lease_key: HEX.encode(&self.lease_key.secret),
             epoch: self.epoch,
-            more_lease_keys: self
-                .more_lease_keys
-                .iter()
-                .map(|key| (key.id, HEX.encode(&key.secret)))
-                .collect(),
+            more_lease_keys: more_keys.collect(),
         };
         let path = dir.join(FILE_NAME);
         toml::to_string(&stored)

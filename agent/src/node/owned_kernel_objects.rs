@@ -98,11 +98,7 @@ impl OwnerRecord {
     ///
     /// If the record is unreadable, is corrupt, or has a newer format version.
     pub fn load(&self) -> Result<Owned, OwnedError> {
-        let path = self
-            .fallback_path
-            .as_ref()
-            .filter(|fallback_path| fallback_path.exists())
-            .unwrap_or(&self.path);
+        let path = self.fallback_path.as_ref().filter(|it| it.exists()).unwrap_or(&self.path);
         let found = found::load(path)?;
         let Some(bytes) = read_if_exists(path)? else {
             return Ok(Owned { found, ..Owned::default() });
@@ -273,61 +269,42 @@ struct Address {
 
 impl From<&Owned> for Record {
     fn from(owned: &Owned) -> Self {
+        let addresses = owned.addresses.iter().cloned();
+        let sysctls = owned.sysctls.iter().map(|(name, &SettingChange { before, ours })| {
+            (name.0.clone(), Value { before, ours })
+        });
+        let timeouts = owned.timeouts.iter().map(|(timeout, &SettingChange { before, ours })| {
+            let kind = match timeout {
+                Timeout::Tcp => TimeoutKind::Tcp,
+                Timeout::TcpFin => TimeoutKind::TcpFin,
+                Timeout::Udp => TimeoutKind::Udp,
+            };
+            (kind, Value { before, ours })
+        });
+        let forwarding::OwnedPaths { tunnels, ports, rules, routes } = &owned.paths;
+        let rules =
+            rules.iter().map(|&forwarding::Rule { source, protocol, first, last, table }| Rule {
+                source,
+                protocol: protocol.into(),
+                first,
+                last,
+                table,
+            });
         Self {
             version: VERSION,
             services: owned.services.iter().map(Service::from).collect(),
-            addresses: owned
-                .addresses
-                .iter()
-                .map(|(interface, address)| Address {
-                    interface: interface.clone(),
-                    address: *address,
-                })
+            addresses: addresses
+                .map(|(interface, address)| Address { interface, address })
                 .collect(),
-            sysctls: owned
-                .sysctls
-                .iter()
-                .map(|(name, &SettingChange { before, ours })| {
-                    (name.0.clone(), Value { before, ours })
-                })
-                .collect(),
-            timeouts: owned
-                .timeouts
-                .iter()
-                .map(|(timeout, &SettingChange { before, ours })| {
-                    let kind = match timeout {
-                        Timeout::Tcp => TimeoutKind::Tcp,
-                        Timeout::TcpFin => TimeoutKind::TcpFin,
-                        Timeout::Udp => TimeoutKind::Udp,
-                    };
-                    (kind, Value { before, ours })
-                })
-                .collect(),
+            sysctls: sysctls.collect(),
+            timeouts: timeouts.collect(),
             daemons: owned.daemons.iter().map(Daemon::from).collect(),
-            tunnels: owned.paths.tunnels.clone(),
-            gue_ports: owned
-                .paths
-                .ports
+            tunnels: tunnels.clone(),
+            gue_ports: ports.iter().map(|it| Port { ipv6: it.ipv6, port: it.port }).collect(),
+            rules: rules.collect(),
+            routes: routes
                 .iter()
-                .map(|&forwarding::GuePort { ipv6, port }| Port { ipv6, port })
-                .collect(),
-            rules: owned
-                .paths
-                .rules
-                .iter()
-                .map(|&forwarding::Rule { source, protocol, first, last, table }| Rule {
-                    source,
-                    protocol: protocol.into(),
-                    first,
-                    last,
-                    table,
-                })
-                .collect(),
-            routes: owned
-                .paths
-                .routes
-                .iter()
-                .map(|&forwarding::Route { table, gateway }| Route { table, gateway })
+                .map(|it| Route { table: it.table, gateway: it.gateway })
                 .collect(),
             marks: owned.marks,
             conntrack: owned.conntrack,
@@ -337,55 +314,36 @@ impl From<&Owned> for Record {
 
 impl From<Record> for Owned {
     fn from(record: Record) -> Self {
+        let sysctl =
+            |(name, Value { before, ours })| (Sysctl(name), SettingChange { before, ours });
+        let timeout = |(kind, Value { before, ours })| {
+            let timeout = match kind {
+                TimeoutKind::Tcp => Timeout::Tcp,
+                TimeoutKind::TcpFin => Timeout::TcpFin,
+                TimeoutKind::Udp => Timeout::Udp,
+            };
+            (timeout, SettingChange { before, ours })
+        };
+        let port = |Port { ipv6, port }| forwarding::GuePort { ipv6, port };
+        let rule = |Rule { source, protocol, first, last, table }| {
+            let protocol = protocol.into();
+            forwarding::Rule { source, protocol, first, last, table }
+        };
+        let route = |Route { table, gateway }| forwarding::Route { table, gateway };
         Self {
             services: record.services.into_iter().map(ServiceKey::from).collect(),
             addresses: record.addresses.into_iter().map(|a| (a.interface, a.address)).collect(),
-            sysctls: record
-                .sysctls
-                .into_iter()
-                .map(|(name, Value { before, ours })| {
-                    (Sysctl(name), SettingChange { before, ours })
-                })
-                .collect(),
-            timeouts: record
-                .timeouts
-                .into_iter()
-                .map(|(kind, Value { before, ours })| {
-                    let timeout = match kind {
-                        TimeoutKind::Tcp => Timeout::Tcp,
-                        TimeoutKind::TcpFin => Timeout::TcpFin,
-                        TimeoutKind::Udp => Timeout::Udp,
-                    };
-                    (timeout, SettingChange { before, ours })
-                })
-                .collect(),
+            sysctls: record.sysctls.into_iter().map(sysctl).collect(),
+            timeouts: record.timeouts.into_iter().map(timeout).collect(),
             daemons: record.daemons.into_iter().map(SyncDaemon::from).collect(),
             marks: record.marks,
             conntrack: record.conntrack,
             found: Default::default(),
             paths: forwarding::OwnedPaths {
                 tunnels: record.tunnels,
-                ports: record
-                    .gue_ports
-                    .into_iter()
-                    .map(|Port { ipv6, port }| forwarding::GuePort { ipv6, port })
-                    .collect(),
-                rules: record
-                    .rules
-                    .into_iter()
-                    .map(|Rule { source, protocol, first, last, table }| forwarding::Rule {
-                        source,
-                        protocol: protocol.into(),
-                        first,
-                        last,
-                        table,
-                    })
-                    .collect(),
-                routes: record
-                    .routes
-                    .into_iter()
-                    .map(|Route { table, gateway }| forwarding::Route { table, gateway })
-                    .collect(),
+                ports: record.gue_ports.into_iter().map(port).collect(),
+                rules: record.rules.into_iter().map(rule).collect(),
+                routes: record.routes.into_iter().map(route).collect(),
             },
         }
     }
