@@ -135,13 +135,9 @@ impl Doctor {
             Finding::fault(Check::Log, problem, "check the disk; the agent recovers automatically")
         }));
         // Any fault that the status reports must also produce a finding, whatever its cause.
-        let role_faults = [
-            (purpose.is_director(), ineligibility),
-            (
-                member.is_some_and(Member::is_real_server),
-                report.real_server_fault.map(|it| ("serve".to_owned(), it)),
-            ),
-        ];
+        let is_real_server = member.is_some_and(Member::is_real_server);
+        let serving_fault = report.real_server_fault.map(|it| ("serve".to_owned(), it));
+        let role_faults = [(purpose.is_director(), ineligibility), (is_real_server, serving_fault)];
         let has_fault = findings.iter().any(|finding| finding.severity == Severity::Fault);
         for (has_role, fault) in role_faults {
             if let Some((action, reason)) = fault.filter(|_| has_role && !has_fault) {
@@ -162,11 +158,8 @@ impl Doctor {
         }
         findings.extend(self.failover_findings(&lease_status));
         findings.extend(self.blocked_port_findings(&state).await);
-        findings.extend(routes::bgp_route_findings(
-            &state,
-            &self.config.name,
-            &self.observer.routes.borrow(),
-        ));
+        let node = &self.config.name;
+        findings.extend(routes::bgp_route_findings(&state, node, &self.observer.routes.borrow()));
         findings.extend(self.redundancy_findings(&state).await);
         findings.extend(self.addressing_findings(&state).await);
         findings.extend(large_packets);
@@ -200,10 +193,7 @@ impl Doctor {
         let lines =
             [checks.warnings(), self.failover_readiness.borrow().warnings(&checks)].concat();
         let remedy = "on every director, install the programs, files and kernel modules that the document needs, or change the document";
-        lines
-            .into_iter()
-            .map(|problem| Finding::warning(Check::Configuration, problem, remedy))
-            .collect()
+        lines.into_iter().map(|it| Finding::warning(Check::Configuration, it, remedy)).collect()
     }
 
     /// Returns findings for failing tracked items and notify scripts, a rejected configuration, a lagging log, unserved
@@ -260,11 +250,8 @@ impl Doctor {
             let is_open = connection.is_ok_and(|it| {
                 it.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
             });
-            let remedy = format!(
-                "open TCP {} and UDP {} in the firewall of {name}",
-                grpc.port(),
-                lease.port()
-            );
+            let (tcp, udp) = (grpc.port(), lease.port());
+            let remedy = format!("open TCP {tcp} and UDP {udp} in the firewall of {name}");
             let problem = format!("{name} answers ping, but TCP {grpc} is blocked");
             (!is_open).then(|| Finding::fault(Check::Port, problem, remedy))
         };
@@ -304,11 +291,8 @@ impl Doctor {
     /// covers.
     pub(crate) fn needed_modules(&self, state: &State) -> BTreeSet<String> {
         let lease_status = self.fleet.lease.outlook.borrow().clone();
-        let mut modules = needed(&self.roles_and_desired_state(
-            state,
-            state.member(self.fleet.identity.id),
-            &lease_status,
-        ));
+        let member = state.member(self.fleet.identity.id);
+        let mut modules = needed(&self.roles_and_desired_state(state, member, &lease_status));
         modules.retain(|name| {
             name.starts_with("ip_vs_") && !self.report.borrow().has_node_wide_fault()
         });
@@ -330,14 +314,9 @@ impl Doctor {
     fn interface_findings(&self, has_other_fault: bool) -> Vec<Finding> {
         let fitness = self.fleet.local.fitness();
         let eligible = !self.report.borrow().has_node_wide_fault();
-        let unclaimable =
-            fitness.unclaimable.values().filter(|_| eligible && !has_other_fault).map(|reason| {
-                Finding::fault(
-                    Check::Interface,
-                    reason,
-                    "check the interface with `ip address`; other VIP groups are not affected",
-                )
-            });
+        let remedy = "check the interface with `ip address`; other VIP groups are not affected";
+        let reasons = fitness.unclaimable.values().filter(|_| eligible && !has_other_fault);
+        let unclaimable = reasons.map(|reason| Finding::fault(Check::Interface, reason, remedy));
         let unreachable_gateways = fitness.connected.iter().filter(|(_, connected)| !**connected).map(|(group, _)| {
             let remedy = "check the default route, the switch port and its VLAN; a gateway that is down moves no VIP";
             Finding::warning(Check::Interface, disconnected(group), remedy)
@@ -361,10 +340,11 @@ impl Doctor {
             addresses: member.map(|member| member.addresses.clone()).unwrap_or_default(),
             // Plan as the holder, which this node may become at any time. There is no plan before the first document.
             plan: (state.revision() > 0).then(|| {
+                let holdings = Holdings::all_sets(state.document());
                 self.config.interfaces.plan(plan_node_holding(
                     state,
                     self.fleet.identity.id,
-                    &Holdings::all_sets(state.document()),
+                    &holdings,
                 ))
             }),
             held: lease_status.attached.clone(),
@@ -421,24 +401,20 @@ fn clock_offset_ms(sent_ms: u64, round_trip: Duration, remote_ms: u64) -> i64 {
 fn foreign_routers(state: &State, lease_status: &LeaseStatus) -> Vec<Foreign> {
     let groups: BTreeMap<&str, _> =
         state.document().vips.iter().map(|vip| (vip.name.as_str(), vip)).collect();
-    let routers =
-        lease_status.foreign.iter().chain(&lease_status.neighbours).filter_map(|foreign| {
-            let group = groups.get(foreign.vip.as_str())?;
-            Some(Foreign {
-                group: group.name.clone(),
-                vrid: group.vrrp.vrid,
-                interface: group.advert_interface().to_owned(),
-                source: foreign.source,
-                priority: foreign.priority,
-                misfit: foreign.misfit.clone(),
-                former_member_hint: doctor::former_member_hint(
-                    state,
-                    foreign.source,
-                    foreign.is_agent,
-                ),
-            })
+    let mut routers = Vec::new();
+    for foreign in lease_status.foreign.iter().chain(&lease_status.neighbours) {
+        let Some(group) = groups.get(foreign.vip.as_str()) else { continue };
+        routers.push(Foreign {
+            group: group.name.clone(),
+            vrid: group.vrrp.vrid,
+            interface: group.advert_interface().to_owned(),
+            source: foreign.source,
+            priority: foreign.priority,
+            misfit: foreign.misfit.clone(),
+            former_member_hint: doctor::former_member_hint(state, foreign.source, foreign.is_agent),
         });
-    routers.collect()
+    }
+    routers
 }
 
 #[cfg(test)]

@@ -17,14 +17,11 @@ pub(super) fn read_process_privileges() -> Process {
     let capabilities = parse_effective_capabilities(&status);
     let hard_limit = |resource| getrlimit(resource).ok().map(|(_, hard_limit)| hard_limit);
     let has_cap_sys_nice = capabilities.map(|set| set & CAP_SYS_NICE != 0);
-    let rlimit_allows =
-        hard_limit(Resource::RLIMIT_NICE).map(|rlimit_allows| rlimit_allows >= RLIMIT_NICE_HIGHEST);
+    let rlimit_allows = hard_limit(Resource::RLIMIT_NICE).map(|it| it >= RLIMIT_NICE_HIGHEST);
     Process {
         capabilities,
         files: hard_limit(Resource::RLIMIT_NOFILE),
-        may_come_first: has_cap_sys_nice
-            .zip(rlimit_allows)
-            .map(|(has_cap_sys_nice, rlimit_allows)| has_cap_sys_nice || rlimit_allows),
+        may_come_first: has_cap_sys_nice.zip(rlimit_allows).map(|(cap, rlimit)| cap || rlimit),
         ungated: None,
         read_only_sysctls: sysctls_are_read_only(),
     }

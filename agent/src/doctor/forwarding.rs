@@ -27,20 +27,13 @@ pub(super) fn forwarding_findings(state: &State, interfaces: &[Interface]) -> Ve
             listener.servers.iter().filter(|it| seen.insert((it.address.ip(), it.forwarding)))
         {
             let Some(hop) = next_hop(server.address.ip()) else { continue };
-            diagnoses.extend(diagnose(
-                listener,
-                server,
-                Evidence { gateway: hop.gateway, ..Evidence::default() },
-            ));
+            let evidence = Evidence { gateway: hop.gateway, ..Evidence::default() };
+            diagnoses.extend(diagnose(listener, server, evidence));
             // A real server with an agent checks its own routes and reports MTU problems itself.
             let unmanaged =
                 server.node.is_none() && matches!(server.forwarding, Forwarding::Tunnel(_));
-            tunnels.extend(
-                interfaces
-                    .iter()
-                    .find(|it| unmanaged && it.name == hop.interface)
-                    .map(|link| (listener, server, link)),
-            );
+            let link = interfaces.iter().find(|it| unmanaged && it.name == hop.interface);
+            tunnels.extend(link.map(|link| (listener, server, link)));
         }
         let name = &listener.service.name;
         findings.extend(diagnoses.into_iter().map(|it| {
@@ -48,12 +41,9 @@ pub(super) fn forwarding_findings(state: &State, interfaces: &[Interface]) -> Ve
         }));
     }
     findings.truncate(MAX_FINDINGS);
-    findings.extend(
-        tunnels
-            .into_iter()
-            .take(MAX_FINDINGS)
-            .filter_map(|(listener, server, link)| check_tunnel_mtu(listener, server, link)),
-    );
+    for (listener, server, link) in tunnels.into_iter().take(MAX_FINDINGS) {
+        findings.extend(check_tunnel_mtu(listener, server, link));
+    }
     findings
 }
 
@@ -65,11 +55,8 @@ fn check_tunnel_mtu(listener: &Listener, server: &Server, link: &Interface) -> O
     let inner = vec![0x45; if listener.vip.is_ipv6() { 60 } else { 40 }];
     let max_mss =
         link.mtu.checked_sub(wrap(encapsulation, host, host, &inner)?.len().try_into().ok()?)?;
-    let stream = TcpStream::connect_timeout(
-        &SocketAddr::new(host, listener.port()?),
-        Duration::from_millis(250),
-    )
-    .ok()?;
+    let address = SocketAddr::new(host, listener.port()?);
+    let stream = TcpStream::connect_timeout(&address, Duration::from_millis(250)).ok()?;
     (SockRef::from(&stream).tcp_mss().ok()?.min(1460) > max_mss).then(|| Finding::warning(
         Check::Mtu,
         format!("{host} accepts segments that do not fit into its tunnel on {}: uploads hang where ICMP is \

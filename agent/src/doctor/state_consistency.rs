@@ -53,12 +53,9 @@ pub(crate) async fn handle_hash_request(
         .rfind(is_common)
         .filter(|_| request.build == version::build());
     let Some(state) = state else { return HashStateResponse::default() };
-    compute_hashes(&state).await.map_or_else(HashStateResponse::default, |hashes| {
-        HashStateResponse {
-            index: state.applied(),
-            hashes: hashes.into_iter().map(|(_, hash)| hash).collect(),
-        }
-    })
+    let Some(hashes) = compute_hashes(&state).await else { return HashStateResponse::default() };
+    let hashes = hashes.into_iter().map(|(_, hash)| hash).collect();
+    HashStateResponse { index: state.applied(), hashes }
 }
 
 /// Returns the checkpoints and the current state, oldest first.

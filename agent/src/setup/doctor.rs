@@ -71,24 +71,17 @@ pub async fn examine(path: &Path, options: &MachineOptions) -> Examined {
             purpose.is_all_on_trial = state.is_all_on_trial();
             purpose.plan = Some(config.interfaces.plan(plan));
             let interfaces = own_interfaces(&config, state.declared_document());
-            findings.extend(
-                state
-                    .member(node_id)
-                    .into_iter()
-                    .flat_map(|it| check_addressing(&state, it, &interfaces)),
-            );
+            if let Some(member) = state.member(node_id) {
+                findings.extend(check_addressing(&state, member, &interfaces));
+            }
         }
         // The machine has not joined a fleet, or has not received its state yet.
         Err(RecoverError::Identity(IdentityError::Absent { .. }) | RecoverError::Empty) => {}
         Err(RecoverError::Running { .. }) => {
             is_agent_running = true;
             let interfaces = own_interfaces(&config, &Document::default());
-            findings.extend(lost_address_findings(
-                &config.name,
-                &config.roles,
-                &config.addresses,
-                &interfaces,
-            ));
+            let Config { name, roles, addresses, .. } = &config;
+            findings.extend(lost_address_findings(name, roles, addresses, &interfaces));
         }
         Err(error) => {
             findings.push(startup_error_finding(Check::Configuration, &error, error.hint()));
