@@ -15,10 +15,8 @@ pub struct Join {
 }
 
 pub(super) fn read_section(mut section: Section<'_>) -> Option<Join> {
-    let (peers, token_file) = (
-        section.read_required("peers", parse_string_list),
-        section.read_optional("token_file", parse_absolute_path),
-    );
+    let peers = section.read_required("peers", parse_string_list);
+    let token_file = section.read_optional("token_file", parse_absolute_path);
     section.reject_unknown_keys();
     Some(Join { peers: peers?, token_file })
 }

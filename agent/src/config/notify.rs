@@ -47,14 +47,10 @@ impl NotifyScript {
 
 pub(super) fn read_script(section: &mut Section<'_>) -> Option<NotifyScript> {
     let vip = section.read_optional("vip", parse_name);
-    let (service, real_server) = (
-        section.read_optional("service", parse_keepalived_endpoint),
-        section.read_optional("real_server", parse_keepalived_endpoint),
-    );
-    let script = script::read_script(
-        section,
-        if vip.is_some() { script::NOTIFY_PLACEHOLDERS } else { &["{state}"] },
-    );
+    let service = section.read_optional("service", parse_keepalived_endpoint);
+    let real_server = section.read_optional("real_server", parse_keepalived_endpoint);
+    let placeholders = if vip.is_some() { script::NOTIFY_PLACEHOLDERS } else { &["{state}"] };
+    let script = script::read_script(section, placeholders);
     let states = if vip.is_some() { VIP_STATES } else { SERVER_STATES };
     let parse_state = |word: String| {
         let known = Some(word.to_uppercase()).filter(|it| states.contains(&it.as_str()));

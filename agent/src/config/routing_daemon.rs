@@ -19,10 +19,8 @@ pub(super) fn read_section(
     mut section: Section<'_>,
     may_be_director: bool,
 ) -> Option<RoutingDaemon> {
-    let (bird, frr) = (
-        section.read_optional("bird", parse_absolute_path),
-        section.read_optional("frr", parse_absolute_path),
-    );
+    let bird = section.read_optional("bird", parse_absolute_path);
+    let frr = section.read_optional("frr", parse_absolute_path);
     if bird.is_some() && frr.is_some() {
         section.add_fault("frr", KeyError::FrrWithBird);
     } else if !may_be_director && (bird.is_some() || frr.is_some()) {

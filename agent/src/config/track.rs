@@ -171,13 +171,11 @@ fn read_tracker(
     if mandatory && weight != 0 {
         section.add_fault("mandatory", KeyError::MandatoryWithWeight);
     }
+    let interval = section.read_optional("interval", parse_interval_or_timeout);
+    let timeout = section.read_optional("timeout", parse_interval_or_timeout);
     Some(Tracker {
-        interval: section
-            .read_optional("interval", parse_interval_or_timeout)
-            .unwrap_or(defaults.interval),
-        timeout: section
-            .read_optional("timeout", parse_interval_or_timeout)
-            .unwrap_or(defaults.timeout),
+        interval: interval.unwrap_or(defaults.interval),
+        timeout: timeout.unwrap_or(defaults.timeout),
         fall: section.read_optional("fall", integer_range_parser(1..=100)).unwrap_or(defaults.fall),
         rise: section.read_optional("rise", integer_range_parser(1..=100)).unwrap_or(defaults.rise),
         weight,
@@ -253,11 +251,8 @@ fn integer_range_parser<T: TryFrom<i64>>(
     move |value| {
         let number = value.as_integer().filter(|number| range.contains(number));
         let (min, max) = range.into_inner();
-        number.and_then(|number| T::try_from(number).ok()).ok_or(ValueError::NotInRange {
-            min,
-            max,
-            found: value,
-        })
+        let number = number.and_then(|number| T::try_from(number).ok());
+        number.ok_or(ValueError::NotInRange { min, max, found: value })
     }
 }
 

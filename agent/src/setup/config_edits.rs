@@ -61,10 +61,8 @@ impl ConfigEdit {
             Ok(_) | Err(_) => return Ok(Self::default()),
         };
         let addresses = machine.address.filter(|it| !config.addresses.contains(it)).map(|first| {
-            let missing = missing_addresses(
-                &config.addresses,
-                &own_interfaces(&config, &Document::default()),
-            );
+            let interfaces = own_interfaces(&config, &Document::default());
+            let missing = missing_addresses(&config.addresses, &interfaces);
             let kept = config.addresses.iter().copied().skip(1).filter(|it| !missing.contains(it));
             [first].into_iter().chain(kept).collect::<Vec<_>>()
         });

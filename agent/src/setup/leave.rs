@@ -82,14 +82,8 @@ async fn is_removed_according_to_directors(channels: &Channels, findings: &Findi
     let directors = members.iter().filter(|it| it.id != *id && it.is_director());
     let verdicts = directors.map(|member| async move {
         let mut peer = channels.peer_client(member);
-        Some(
-            timeout(REPORT_TIMEOUT, peer.greet(request.clone()))
-                .await
-                .ok()?
-                .ok()?
-                .get_ref()
-                .verdict(),
-        )
+        let response = timeout(REPORT_TIMEOUT, peer.greet(request.clone())).await.ok()?.ok()?;
+        Some(response.get_ref().verdict())
     });
     let verdicts = join_all(verdicts).await;
     verdicts.iter().flatten().any(|it| matches!(it, Verdict::Removed | Verdict::Superseded))
@@ -161,11 +155,8 @@ async fn take_out_of_service(
     }
     dummy_devices::remove(&addresses).await?;
     let mut kernel = Linux::open()?;
-    let mut leftovers = reconcile::teardown(
-        &mut kernel,
-        &OwnerRecord::in_data_dir(&config.data_dir).with_fallback_dir(&config.run_dir),
-    )
-    .await?;
+    let record = OwnerRecord::in_data_dir(&config.data_dir).with_fallback_dir(&config.run_dir);
+    let mut leftovers = reconcile::teardown(&mut kernel, &record).await?;
     leftovers.extend(lvsmesh_kernel::routing::withdraw().await);
     leftovers.extend(ExclusionTable::default().block_vips(&BlockedVips::new()).await);
     if !leftovers.is_empty() {
@@ -186,9 +177,7 @@ async fn report_out_of_service(
     authenticator: Authenticator,
     fault: &str,
 ) {
-    let is_own_real_server =
-        |member: &&lvsmesh_core::model::Member| member.id == findings.id && member.is_real_server();
-    if !findings.members.iter().any(|member| is_own_real_server(&member)) {
+    if !findings.members.iter().any(|it| it.id == findings.id && it.is_real_server()) {
         return;
     }
     let channels = match channels(config, insecure, authenticator) {
@@ -201,9 +190,7 @@ async fn report_out_of_service(
     let fault = Some(fault.to_owned());
     let readiness = Readiness { node: findings.id, digest: 0, fault, items: None };
     let mut failures = Vec::new();
-    for member in
-        findings.members.iter().filter(|member| member.id != findings.id && member.is_director())
-    {
+    for member in findings.members.iter().filter(|it| it.id != findings.id && it.is_director()) {
         let message =
             ReportRequest { readiness: Some((&readiness).into()), ..ReportRequest::default() };
         let mut request = Request::new(message);

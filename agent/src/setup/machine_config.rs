@@ -278,11 +278,8 @@ impl Machine {
             return Ok(());
         };
         let roles: Vec<String> = roles.iter().map(|role| role_name(*role).to_owned()).collect();
-        let text = ConfigDraft { existing_text: Some(String::new()), ..draft.clone() }.render(
-            name,
-            &roles,
-            addresses[0],
-        );
+        let only_keys = ConfigDraft { existing_text: Some(String::new()), ..draft.clone() };
+        let text = only_keys.render(name, &roles, addresses[0]);
         let path = config::derived_keys_path(data_dir);
         private_file::write(&path, &text)
             .map_err(system_error(format!("write {}", path.display())))?;
@@ -360,13 +357,8 @@ fn check_options_match_config(
     given: &MachineOptions,
     path: &Path,
 ) -> Result<(), MachineError> {
-    let contradiction = |option, given: String, configured: String| {
-        Err(MachineError::Contradiction {
-            option,
-            said: given,
-            written: configured,
-            path: path.to_owned(),
-        })
+    let contradiction = |option, said: String, written: String| {
+        Err(MachineError::Contradiction { option, said, written, path: path.to_owned() })
     };
     if let Some(name) = given.name.as_ref().filter(|name| **name != config.name) {
         return contradiction("name", name.clone(), config.name.clone());
