@@ -79,10 +79,8 @@ fn fleet_status_at(
     let node_name =
         |id: NodeId| state.member(id).map_or(String::new(), |member| member.name.clone());
     let mut services = kernel_target::explain(state);
-    let (facts, impact) = (
-        verdict_facts(state, responses, leader_with_quorum.is_some()),
-        FailureImpact::new(state, &raft.voters, responses),
-    );
+    let facts = verdict_facts(state, responses, leader_with_quorum.is_some());
+    let impact = FailureImpact::new(state, &raft.voters, responses);
     let mut critical_nodes = critical_real_server_nodes(state, &services);
     services.extend(kernel_target::explain_trials(state));
     let (pools, reports) = (PoolIndex::new(state.document()), GroupReports::new(responses));
@@ -107,6 +105,8 @@ fn fleet_status_at(
         failure_outage: impact.outage_reason(member.id, Loss::Crash).unwrap_or_default(),
         ..member_status(member, raft, responses.get(&member.id))
     };
+    let has_holder = successful_responses(responses).any(|(_, it)| holds_any_set(it));
+    let adaptive_policy = state.reported_adaptive_policy().map(|it| it.name().to_owned());
     let mut status = v1::StatusResponse {
         fleet: state.fleet().to_owned(),
         leader: leader.map_or(String::new(), node_name),
@@ -118,20 +118,13 @@ fn fleet_status_at(
         warnings: Vec::new(),
         concerns: Vec::new(),
         answered_by: answered_by.to_owned(),
-        pools: pools::statuses(
-            state,
-            leader_with_quorum.is_some(),
-            successful_responses(responses).any(|(_, it)| holds_any_set(it)),
-        ),
+        pools: pools::statuses(state, leader_with_quorum.is_some(), has_holder),
         overrides: state.overrides().map(override_status).collect(),
         trial: None,
         drains: state.drains().map(drain_status).collect(),
         revisions: Vec::new(),
         summary: None,
-        adaptive_policy: state
-            .reported_adaptive_policy()
-            .map(|it| it.name().to_owned())
-            .unwrap_or_default(),
+        adaptive_policy: adaptive_policy.unwrap_or_default(),
         subnets: addressing::director_subnets(&MemberInterfaces::new(state, responses)),
     };
     if leader_with_quorum.is_none() {
@@ -251,15 +244,8 @@ fn last_known_leader(responses: &NodeResponses) -> Option<NodeId> {
 fn drain_status((place, drain): (&Place, &Drain)) -> v1::DrainStatus {
     let Drain { author, unix_ms, message, for_reboot, closed } = drain.clone();
     let service = place.service.clone().unwrap_or_default();
-    v1::DrainStatus {
-        what: place.real_server(),
-        service,
-        author,
-        unix_ms,
-        message,
-        for_reboot,
-        closed,
-    }
+    let what = place.real_server();
+    v1::DrainStatus { what, service, author, unix_ms, message, for_reboot, closed }
 }
 
 fn override_status((place, override_entry): (&Place, &Override)) -> v1::OverrideStatus {

@@ -88,10 +88,8 @@ impl Evidence<'_> {
             let is_trial = symptoms.iter().all(|(problem, _)| problem.is_about_trial);
             let planned =
                 (is_trial || matches!(root, Root::Drained(_))) && severity != Severity::Outage;
-            causes.push((
-                (severity, position),
-                v1::Cause { weight, planned, ..self.describe(&root, &symptoms) },
-            ));
+            let cause = v1::Cause { weight, planned, ..self.describe(&root, &symptoms) };
+            causes.push(((severity, position), cause));
         }
         causes.sort_by_key(|(order, _)| *order);
         causes.into_iter().map(|(_, cause)| cause).collect()
@@ -120,11 +118,8 @@ impl Evidence<'_> {
 
     /// Returns the name of the tracked item whose failure causes `problem`, if one does.
     pub(super) fn failing_item(&self, problem: &Problem) -> Option<String> {
-        if let (Root::TrackedItem { name, .. }, _) = self.attribute(problem)? {
-            Some(name)
-        } else {
-            None
-        }
+        let (Root::TrackedItem { name, .. }, _) = self.attribute(problem)? else { return None };
+        Some(name)
     }
 
     fn severity(&self, problem: &Problem) -> Severity {
@@ -545,12 +540,10 @@ impl Evidence<'_> {
         let is_failure = |item: &&v1::TrackedItem| {
             item.kind == kind && item.name == name && item.outcome() == Some(TrackResult::Failing)
         };
-        let (nodes, items): (Vec<String>, Vec<&v1::TrackedItem>) = self
-            .status
-            .nodes
-            .iter()
-            .filter_map(|node| Some((node.name.clone(), node.tracked.iter().find(is_failure)?)))
-            .unzip();
+        let all_nodes = self.status.nodes.iter();
+        let failures =
+            all_nodes.filter_map(|it| Some((it.name.clone(), it.tracked.iter().find(is_failure)?)));
+        let (nodes, items): (Vec<String>, Vec<&v1::TrackedItem>) = failures.unzip();
         let list = join_names(&nodes);
         let mandatory = if items.iter().all(|item| item.mandatory) { "mandatory " } else { "" };
         let what = format!("{mandatory}tracked {kind} {name} fails on {list}");
@@ -584,16 +577,9 @@ impl Evidence<'_> {
             ),
             false => format!("repair {name} on {list}; the fleet then recovers by itself"),
         };
-        v1::Cause {
-            what,
-            consequences,
-            next_step,
-            command: nodes
-                .first()
-                .map_or_else(String::new, |it| format!("lvsctl node describe {it}")),
-            nodes,
-            ..v1::Cause::default()
-        }
+        let command =
+            nodes.first().map_or_else(String::new, |it| format!("lvsctl node describe {it}"));
+        v1::Cause { what, consequences, next_step, command, nodes, ..v1::Cause::default() }
     }
 }
 

@@ -206,13 +206,8 @@ fn add_unknown_directors(problems: &mut Vec<Problem>, state: &State) {
 
 /// Returns a note if the document's `no_quorum` policy does not suit the current voters.
 fn unsuitable_policy(state: &State, raft: &RaftStatus) -> Option<Problem> {
-    let (document, in_force) = (state.document(), state.no_quorum());
-    let line = advice_on_voters(
-        document,
-        in_force,
-        raft.voters.len(),
-        directors_for_policy(state, &raft.voters),
-    )?;
+    let directors = directors_for_policy(state, &raft.voters);
+    let line = advice_on_voters(state.document(), state.no_quorum(), raft.voters.len(), directors)?;
     Some(Problem::note("lvsctl vip status", line))
 }
 
@@ -271,10 +266,8 @@ fn add_hash_table_problems(problems: &mut Vec<Problem>, state: &State, responses
     for (id, response) in successful_responses(responses) {
         let Some(member) = state.member(id) else { continue };
         for hashed in &response.hashed {
-            digests_by_service
-                .entry(&hashed.service)
-                .or_default()
-                .push((&member.name, hashed.digest));
+            let digests = digests_by_service.entry(&hashed.service).or_default();
+            digests.push((&member.name, hashed.digest));
         }
     }
     for (service, nodes) in digests_by_service {

@@ -111,12 +111,8 @@ pub(super) fn add_director_problems(
         let sets = response.set_opinions.iter().filter(|(_, view)| differs(view));
         let may_hold =
             sets.map(|(set, _)| state.document().may_hold(&SetName::new(set), member)).max();
-        if let Some(difference) = response
-            .opinion
-            .clone()
-            .filter(|_| may_hold != Some(false))
-            .and_then(|health_view| HealthView::from(health_view).describe())
-        {
+        let opinion = response.opinion.clone().filter(|_| may_hold != Some(false));
+        if let Some(difference) = opinion.and_then(|it| HealthView::from(it).describe()) {
             let line = format!("director {} {difference}", member.name);
             problems.push(Problem::of_node(Severity::Trouble, &member.name, line));
         }
@@ -178,11 +174,8 @@ fn add_ranking_notes(problems: &mut Vec<Problem>, state: &State, view: &FleetVie
     } else {
         String::new()
     };
-    let ranked = view
-        .ranked()
-        .into_iter()
-        .filter_map(|(id, node)| Some((state.member(id)?, node)))
-        .collect::<Vec<_>>();
+    let ranked = view.ranked().into_iter();
+    let ranked: Vec<_> = ranked.filter_map(|(id, node)| Some((state.member(id)?, node))).collect();
     let Some(((best, best_view), others)) = ranked.split_first() else { return };
     for (member, node) in others {
         // Real server and log faults are problems of their own.

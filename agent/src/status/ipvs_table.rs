@@ -67,19 +67,14 @@ pub(crate) async fn read_table(
 /// Subtracts the persistence templates of probes from the counters of draining real servers, because a drain waits only
 /// for the templates of clients.
 fn subtract_probe_templates(listing: &mut Listing, templates: &ProbeTemplates) {
-    for ((key, real_server), counters) in
-        listing.counters.iter_mut().filter(|(_, it)| it.persistent > 0)
-    {
-        let is_draining = listing
-            .table
-            .get(key)
-            .and_then(|it| it.destinations.get(real_server))
-            .is_some_and(|it| it.weight == 0);
+    let with_templates = listing.counters.iter_mut().filter(|(_, it)| it.persistent > 0);
+    for ((key, real_server), counters) in with_templates {
+        let destination = listing.table.get(key).and_then(|it| it.destinations.get(real_server));
+        let is_draining = destination.is_some_and(|it| it.weight == 0);
         let expiries =
             templates.get(&(*key, real_server.ip())).filter(|_| is_draining).into_iter().flatten();
-        counters.persistent = counters.persistent.saturating_sub(
-            expiries.map(|expires_at| u32::from(*expires_at > Instant::now())).sum(),
-        );
+        let unexpired: u32 = expiries.map(|at| u32::from(*at > Instant::now())).sum();
+        counters.persistent = counters.persistent.saturating_sub(unexpired);
     }
 }
 

@@ -396,11 +396,9 @@ fn fill_kernel(snapshot: &Snapshot, response: &mut SelfResponse) {
     let attached = report.vips_attached.iter().filter(|it| !lease.partly_claimed.contains(it));
     response.vips_attached = attached.map(ToString::to_string).collect();
     response.is_adding_addresses = !lease.partly_claimed.is_empty();
-    response.hashed = report
-        .hashed
-        .iter()
-        .map(|(service, &digest)| HashedService { service: service.to_string(), digest })
-        .collect();
+    for (service, &digest) in &report.hashed {
+        response.hashed.push(HashedService { service: service.to_string(), digest });
+    }
     response.refused = report.refused.iter().map(ToString::to_string).collect();
 }
 
@@ -418,18 +416,12 @@ fn fill_tracking(snapshot: &Snapshot, response: &mut SelfResponse) {
     let untracked = sets.into_iter().filter(|set| tracked.of_set(set).0.is_empty());
     response.untracked_sets = untracked.map(ToString::to_string).collect();
     response.excluding_items = tracked.excluding_items();
-    let exclusive = config.track.items.iter().filter(|(_, item)| item.exclusive);
-    response.exclusive_items = exclusive
-        .map(|(name, item)| ExclusiveItem {
-            name: name.clone(),
-            sets: item.sets.iter().map(ToString::to_string).collect(),
-        })
-        .collect();
-    response.tracked_warnings = tracked
-        .failures_by_item()
-        .into_iter()
-        .filter_map(|(item, warning)| Some((item, warning?)))
-        .collect();
+    for (name, item) in config.track.items.iter().filter(|(_, item)| item.exclusive) {
+        let sets = item.sets.iter().map(ToString::to_string).collect();
+        response.exclusive_items.push(ExclusiveItem { name: name.clone(), sets });
+    }
+    let failures = tracked.failures_by_item().into_iter();
+    response.tracked_warnings = failures.filter_map(|(item, it)| Some((item, it?))).collect();
     response.doubt = tracked.unready_reason().unwrap_or_default();
 }
 

@@ -82,10 +82,8 @@ fn server(state: &State, pool: &Pool, server: &RealServer) -> v1::PoolServer {
     } else if let Some(cause) = state.suspicion(&pool.name, address) {
         ("suspect", cause.to_owned())
     } else {
-        (
-            if pool.checks.iter().any(|it| it.is_for(address)) { "up" } else { "unchecked" },
-            String::new(),
-        )
+        let is_checked = pool.checks.iter().any(|it| it.is_for(address));
+        (if is_checked { "up" } else { "unchecked" }, String::new())
     };
     v1::PoolServer {
         address: address.to_string(),

@@ -273,9 +273,8 @@ fn merge_by_machine(problems: &[Problem]) -> Vec<Problem> {
     for problem in problems {
         let key = problem.topic.machine().zip(problem.topic.real_server_fault());
         let position = key.map(|(machine, fault)| {
-            *positions
-                .entry((machine, fault.effect, problem.is_about_trial))
-                .or_insert(groups.len())
+            let key = (machine, fault.effect, problem.is_about_trial);
+            *positions.entry(key).or_insert(groups.len())
         });
         match position.and_then(|position| groups.get_mut(position)) {
             Some(group) => group.push(problem),

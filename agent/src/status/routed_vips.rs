@@ -23,7 +23,7 @@ pub(crate) fn group_status(
     responses: &NodeResponses,
 ) -> v1::VipStatus {
     let routes = director_routes(state, vip, responses);
-    let document = state.document();
+    let keys = services.iter().flat_map(|it| kernel_target::service_keys(it, vip));
     v1::VipStatus {
         name: vip.name.clone(),
         addresses: vip.addresses.iter().map(ToString::to_string).collect(),
@@ -31,12 +31,8 @@ pub(crate) fn group_status(
         holder: forwarding_directors(&routes).first().map(|it| it.name.clone()).unwrap_or_default(),
         routed: Some(v1::RoutedStatus {
             directors: routes.into_iter().map(|(_, route)| route).collect(),
-            ipvs_services: services
-                .iter()
-                .flat_map(|it| kernel_target::service_keys(it, vip))
-                .map(|key| format_service_key(&key))
-                .collect(),
-            sync: document.fleet.ipvs.sync.is_some(),
+            ipvs_services: keys.map(|key| format_service_key(&key)).collect(),
+            sync: state.document().fleet.ipvs.sync.is_some(),
         }),
         ..v1::VipStatus::default()
     }
@@ -64,14 +60,8 @@ pub(super) fn add_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) 
         for it in routed.directors.iter().filter(|it| !it.drained) {
             let announcement = it.route().map(|route| route.effective());
             if announcement != Some(Announcement::Ready) {
-                unready
-                    .entry([
-                        &it.director,
-                        announcement.map_or("unknown", Announcement::name),
-                        &it.reason,
-                    ])
-                    .or_default()
-                    .push(name);
+                let route = announcement.map_or("unknown", Announcement::name);
+                unready.entry([&it.director, route, &it.reason]).or_default().push(name);
             }
         }
     }
@@ -81,12 +71,8 @@ pub(super) fn add_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) 
         problems.push(Problem::of_node(Severity::Trouble, director, line).quoting(reason));
     }
     for vip in state.document().routed() {
-        let unknown_directors = vip
-            .routed
-            .directors
-            .iter()
-            .filter(|name| !state.member_by_name(name).is_some_and(Member::is_director));
-        for name in unknown_directors {
+        let is_director = |name: &str| state.member_by_name(name).is_some_and(Member::is_director);
+        for name in vip.routed.directors.iter().filter(|name| !is_director(name)) {
             let line = format!(
                 "VIP group {}: `routed.directors` names {name}, which is not a director of the fleet",
                 vip.name
@@ -98,12 +84,8 @@ pub(super) fn add_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) 
 
 /// Returns the ready directors that get less than 1 % of the busiest director's packets.
 fn directors_without_traffic(directors: &[v1::DirectorRoute]) -> impl Iterator<Item = &str> {
-    let busiest = directors
-        .iter()
-        .map(|it| it.packets_per_second)
-        .max()
-        .filter(|rate| *rate >= 1000)
-        .unwrap_or(0);
+    let rates = directors.iter().map(|it| it.packets_per_second);
+    let busiest = rates.max().filter(|rate| *rate >= 1000).unwrap_or(0);
     let ready = directors
         .iter()
         .filter(|it| it.packets_unknown.is_empty() && it.route().is_some_and(Route::is_dependable));

@@ -15,6 +15,11 @@ use crate::raft::RaftStatus;
 pub(super) fn service_status(view: &ServiceView, facts: &Facts) -> v1::ServiceStatus {
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     let verdict = facts.verdict(view);
+    let sorry = view.sorry.iter().map(|sorry| v1::SorryStatus {
+        pool: sorry.pool.clone(),
+        reason: sorry.because.clone().unwrap_or_default(),
+        real_servers: real_server_statuses(&sorry.real_servers, sorry.because.is_some()),
+    });
     v1::ServiceStatus {
         name: view.name.clone(),
         vip: view.vip.clone(),
@@ -23,15 +28,7 @@ pub(super) fn service_status(view: &ServiceView, facts: &Facts) -> v1::ServiceSt
         ready: count(view.ready()),
         total: count(view.real_servers.len()),
         real_servers: real_server_statuses(&view.real_servers, view.active_sorry_pool().is_none()),
-        sorry: view
-            .sorry
-            .iter()
-            .map(|sorry| v1::SorryStatus {
-                pool: sorry.pool.clone(),
-                reason: sorry.because.clone().unwrap_or_default(),
-                real_servers: real_server_statuses(&sorry.real_servers, sorry.because.is_some()),
-            })
-            .collect(),
+        sorry: sorry.collect(),
         verdict: verdict.level().name().to_owned(),
         reasons: verdict.0.iter().map(Into::into).collect(),
         pending_checks: 0,

@@ -73,14 +73,8 @@ pub(crate) fn watch_traffic(
     kernel: KernelReader,
     cache: TrafficCache,
 ) -> impl Stream<Item = Result<v1::WatchTrafficResponse, Status>> {
-    let last_event = kernel
-        .fleet
-        .applied_state()
-        .events()
-        .all()
-        .rev()
-        .nth(INITIAL_EVENT_COUNT)
-        .map_or(0, |event| event.number);
+    let state = kernel.fleet.applied_state();
+    let last_event = state.events().all().rev().nth(INITIAL_EVENT_COUNT).map_or(0, |it| it.number);
     let start = (kernel, cache, last_event, Instant::now());
     stream::unfold(start, async |(kernel, cache, last_event, next_sample_at)| {
         sleep_until(next_sample_at).await;
@@ -103,11 +97,8 @@ async fn read_director_tables(kernel: &KernelReader) -> Vec<DirectorTable> {
             &member.name,
             async || ipvs_table::read(kernel).await,
             async |mut control, node| {
-                control
-                    .list_ipvs(
-                        context.request(v1::ListIpvsRequest { node, count_connections: false }),
-                    )
-                    .await
+                let message = v1::ListIpvsRequest { node, count_connections: false };
+                control.list_ipvs(context.request(message)).await
             },
         );
         let table = read.await.map(|response| response.services).map_err(|error| error.to_string());
@@ -122,14 +113,10 @@ pub(crate) fn aggregate_traffic(
     tables: &[DirectorTable],
     unix_ms: u64,
 ) -> v1::WatchTrafficResponse {
-    let service_indexes: BTreeMap<&str, usize> = status
-        .services
-        .iter()
-        .enumerate()
-        .flat_map(|(index, service)| {
-            service.listens.iter().map(move |listen| (listen.as_str(), index))
-        })
-        .collect();
+    let mut service_indexes = BTreeMap::<&str, usize>::new();
+    for (index, service) in status.services.iter().enumerate() {
+        service_indexes.extend(service.listens.iter().map(|listen| (listen.as_str(), index)));
+    }
     let mut services: Vec<(v1::Traffic, BTreeMap<SocketAddr, v1::Traffic>)> =
         vec![Default::default(); status.services.len()];
     let listed: Vec<BTreeSet<SocketAddr>> = status.services.iter().map(listed_servers).collect();
@@ -159,10 +146,8 @@ pub(crate) fn aggregate_traffic(
                 let Some(address) = destination_address(destination) else { continue };
                 let real_server =
                     key.listed_as(address).find(|it| listed[index].contains(it)).unwrap_or(address);
-                add_rates(
-                    real_servers.entry(real_server).or_default(),
-                    destination.statistics.as_ref(),
-                );
+                let server_traffic = real_servers.entry(real_server).or_default();
+                add_rates(server_traffic, destination.statistics.as_ref());
                 let (active, inactive) =
                     (u64::from(destination.active), u64::from(destination.inactive));
                 director_total.active += active;
@@ -214,12 +199,8 @@ pub(crate) fn aggregate_traffic(
 
 fn listed_servers(service: &v1::ServiceStatus) -> BTreeSet<SocketAddr> {
     let sorry_servers = service.sorry.iter().flat_map(|sorry| &sorry.real_servers);
-    service
-        .real_servers
-        .iter()
-        .chain(sorry_servers)
-        .filter_map(|it| it.address.parse().ok())
-        .collect()
+    let servers = service.real_servers.iter().chain(sorry_servers);
+    servers.filter_map(|it| it.address.parse().ok()).collect()
 }
 
 fn destination_address(destination: &v1::IpvsDestination) -> Option<SocketAddr> {

@@ -40,13 +40,8 @@ pub(super) fn statuses(
         let verdict = reason.as_ref().map_or(Level::Serving, Reason::level).name().to_owned();
         v1::VipStatus { verdict, reasons: reason.iter().map(Into::into).collect(), ..status }
     };
-    state
-        .document()
-        .vips
-        .iter()
-        .chain(state.declared_document().trial_groups())
-        .map(status)
-        .collect()
+    let on_trial = state.declared_document().trial_groups();
+    state.document().vips.iter().chain(on_trial).map(status).collect()
 }
 
 fn held_group_status(

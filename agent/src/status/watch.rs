@@ -265,10 +265,9 @@ fn without_volatile_fields(status: &StatusResponse) -> StatusResponse {
     }
     for vip in &mut stable.vips {
         vip.lease_remaining_ms = 0;
-        vip.routed
-            .iter_mut()
-            .flat_map(|it| &mut it.directors)
-            .for_each(|it| it.packets_per_second = 0);
+        for director in vip.routed.iter_mut().flat_map(|it| &mut it.directors) {
+            director.packets_per_second = 0;
+        }
         if let Some(failback) = &mut vip.failback {
             failback.remaining_ms = 0;
         }

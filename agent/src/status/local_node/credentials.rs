@@ -16,9 +16,8 @@ impl LocalNode {
     }
 
     /// Returns the warning about certificates that expire soon.
-    pub(super) fn certificate_expiry_warnings(&self) -> Vec<String> {
-        let credentials = self.credentials.as_ref();
-        credentials.and_then(|files| files.warning(SystemTime::now())).into_iter().collect()
+    pub(super) fn certificate_expiry_warning(&self) -> Option<String> {
+        self.credentials.as_ref()?.warning(SystemTime::now())
     }
 
     /// Returns the upcoming certificate expiry, which the leader records as an event.

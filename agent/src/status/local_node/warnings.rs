@@ -39,7 +39,7 @@ impl LocalNode {
             warnings.extend(outgrown_hash_warnings(state));
         }
         warnings.extend_from_slice(&self.config_differences);
-        warnings.extend(self.certificate_expiry_warnings());
+        warnings.extend(self.certificate_expiry_warning());
         warnings.extend(missing_listener_warnings(&snapshot.missing_listeners));
         warnings.extend(self.discovery_warnings.summary_lines());
         warnings.extend(self.notification_failures.notification_warnings());
