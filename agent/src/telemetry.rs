@@ -246,11 +246,8 @@ fn build_exporter<T, E: Into<Box<dyn Error + Send + Sync>>>(
         Endpoint::find(signal, config.otlp_endpoint.as_deref(), |name| std::env::var(name).ok());
     let endpoint = endpoint.map_err(|error| errors.push(error.into())).ok()??;
     let result = build(&endpoint);
-    result
-        .map_err(|error| {
-            errors.push(TelemetryError::Exporter { endpoint, source: error.into() });
-        })
-        .ok()
+    let result = result.map_err(|it| TelemetryError::Exporter { endpoint, source: it.into() });
+    result.map_err(|error| errors.push(error)).ok()
 }
 
 /// Returns the default attributes of this agent's OpenTelemetry resource.

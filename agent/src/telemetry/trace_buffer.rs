@@ -160,11 +160,8 @@ impl StoredSpan {
         let count =
             || Some(format!("{} of {}", self.text_attribute("count")?, self.text_attribute("op")?));
         let entry = || {
-            Some(format!(
-                "entry {} of term {}",
-                self.text_attribute("raft.index")?,
-                self.text_attribute("raft.term")?
-            ))
+            let index = self.text_attribute("raft.index")?;
+            Some(format!("entry {index} of term {}", self.text_attribute("raft.term")?))
         };
         let revision = || Some(format!("revision {}", self.numeric_attribute("revision")?));
         let description =

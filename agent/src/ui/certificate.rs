@@ -95,11 +95,8 @@ impl UiCertificate {
             Some(existing) => existing,
             None => generate_self_signed(&files, &names)?,
         };
-        Ok(Self {
-            files,
-            self_signed_names: Some(names),
-            loaded: Mutex::new((Instant::now(), loaded)),
-        })
+        let loaded = Mutex::new((Instant::now(), loaded));
+        Ok(Self { files, self_signed_names: Some(names), loaded })
     }
 
     /// Returns the SHA-256 of the self-signed certificate, formatted as in browsers. Returns `None` for configured

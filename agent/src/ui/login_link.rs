@@ -1,6 +1,5 @@
 //! Handles `lvsctl open`: creates a single-use login link for a node's web UI.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use lvsmesh_kernel::clock::unix_ms;
@@ -104,16 +103,11 @@ fn create_local_link(ui: &WebUi, session: Session) -> Result<v1::OpenPageRespons
             reason: error.to_string(),
         };
         response.end_unix_ms = session.end_ms;
-        response.link += &format!(
-            "#{}",
-            sessions.issue_login_token(session, Instant::now()).map_err(internal_error)?
-        );
+        let token = sessions.issue_login_token(session, Instant::now()).map_err(internal_error)?;
+        response.link += &format!("#{token}");
         response.link_seconds = LOGIN_TOKEN_LIFETIME.as_secs();
-        response.fingerprint = sessions
-            .shown
-            .as_ref()
-            .and_then(|certificate: &Arc<UiCertificate>| certificate.fingerprint())
-            .unwrap_or_default();
+        let certificate = sessions.shown.as_deref();
+        response.fingerprint = certificate.and_then(UiCertificate::fingerprint).unwrap_or_default();
     }
     Ok(response)
 }

@@ -127,10 +127,8 @@ impl Sessions {
         // The lookup is by digest, so its timing reveals nothing about other tokens.
         let digest: [u8; 32] = Sha256::digest(token.trim().to_ascii_lowercase()).into();
         let mut tokens = self.login_tokens.lock().unwrap_or_else(PoisonError::into_inner);
-        tokens
-            .remove(&digest)
-            .filter(|(expires_at, _)| now < *expires_at)
-            .map(|(_, session)| session)
+        let (expires_at, session) = tokens.remove(&digest)?;
+        (now < expires_at).then_some(session)
     }
 
     /// Returns the signed cookie value for `session`.

@@ -38,11 +38,9 @@ pub fn fleet_json(status: &StatusResponse, revision: Option<&RevisionSummary>, n
             vip["set"] = SetName::new(&it.failover_set).to_string().into();
         }
         if let Some(routed) = &it.routed {
-            vip["routes"] = routed
-                .directors
-                .iter()
-                .map(|it| (it.director.clone(), json!([route_state(it), it.reason])))
-                .collect();
+            let route =
+                |it: &DirectorRoute| (it.director.clone(), json!([route_state(it), it.reason]));
+            vip["routes"] = routed.directors.iter().map(route).collect();
         }
         vip
     });
@@ -312,11 +310,8 @@ pub(super) fn timeline_json(
         json!([it.unix_ms, "change", text, listed_changes(it)])
     };
     let revisions = state.history().summaries().filter(|it| it.revision > before.last_revision);
-    let audit_entries = state
-        .audit_log()
-        .all()
-        .map(|(_, entry)| entry)
-        .filter(|entry| entry.unix_ms > before.last_audit_ms);
+    let audit_entries = state.audit_log().all().map(|(_, entry)| entry);
+    let audit_entries = audit_entries.filter(|entry| entry.unix_ms > before.last_audit_ms);
     // Drains already appear as events.
     let audit_entries = audit_entries.filter(|entry| !AuditedCommand::parse(&entry.what).is_drain);
     let audit_entries = audit_entries
