@@ -326,10 +326,8 @@ fn holding_mode_samples(sources: &Sources) -> Vec<Sample> {
     let unleased = sources.lease.outlook.borrow().unleased;
     let kinds = [None, Some(Unleased::Sticky), Some(Unleased::Vrrp)];
     let sample = |kind: Option<Unleased>| {
-        labelled_sample(
-            &[("kind", kind.map_or("lease", Unleased::name))],
-            is_holder && kind == unleased,
-        )
+        let is_current = is_holder && kind == unleased;
+        labelled_sample(&[("kind", kind.map_or("lease", Unleased::name))], is_current)
     };
     kinds.map(sample).into()
 }

@@ -341,11 +341,8 @@ impl Doctor {
             // Plan as the holder, which this node may become at any time. There is no plan before the first document.
             plan: (state.revision() > 0).then(|| {
                 let holdings = Holdings::all_sets(state.document());
-                self.config.interfaces.plan(plan_node_holding(
-                    state,
-                    self.fleet.identity.id,
-                    &holdings,
-                ))
+                let plan = plan_node_holding(state, self.fleet.identity.id, &holdings);
+                self.config.interfaces.plan(plan)
             }),
             held: lease_status.attached.clone(),
             probed: if member.is_some_and(Member::is_director) { probed } else { 0 },

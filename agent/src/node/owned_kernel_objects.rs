@@ -269,7 +269,7 @@ struct Address {
 
 impl From<&Owned> for Record {
     fn from(owned: &Owned) -> Self {
-        let addresses = owned.addresses.iter().cloned();
+        let address = |(interface, address)| Address { interface, address };
         let sysctls = owned.sysctls.iter().map(|(name, &SettingChange { before, ours })| {
             (name.0.clone(), Value { before, ours })
         });
@@ -282,30 +282,24 @@ impl From<&Owned> for Record {
             (kind, Value { before, ours })
         });
         let forwarding::OwnedPaths { tunnels, ports, rules, routes } = &owned.paths;
-        let rules =
-            rules.iter().map(|&forwarding::Rule { source, protocol, first, last, table }| Rule {
-                source,
-                protocol: protocol.into(),
-                first,
-                last,
-                table,
-            });
+        let ports = ports.iter().map(|&forwarding::GuePort { ipv6, port }| Port { ipv6, port });
+        let rules = rules.iter().map(|rule| {
+            let &forwarding::Rule { source, protocol, first, last, table } = rule;
+            Rule { source, protocol: protocol.into(), first, last, table }
+        });
+        let routes =
+            routes.iter().map(|&forwarding::Route { table, gateway }| Route { table, gateway });
         Self {
             version: VERSION,
             services: owned.services.iter().map(Service::from).collect(),
-            addresses: addresses
-                .map(|(interface, address)| Address { interface, address })
-                .collect(),
+            addresses: owned.addresses.iter().cloned().map(address).collect(),
             sysctls: sysctls.collect(),
             timeouts: timeouts.collect(),
             daemons: owned.daemons.iter().map(Daemon::from).collect(),
             tunnels: tunnels.clone(),
-            gue_ports: ports.iter().map(|it| Port { ipv6: it.ipv6, port: it.port }).collect(),
+            gue_ports: ports.collect(),
             rules: rules.collect(),
-            routes: routes
-                .iter()
-                .map(|it| Route { table: it.table, gateway: it.gateway })
-                .collect(),
+            routes: routes.collect(),
             marks: owned.marks,
             conntrack: owned.conntrack,
         }

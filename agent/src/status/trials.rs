@@ -42,10 +42,12 @@ pub(super) fn add_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) 
     for (name, trial) in groups {
         if let Some(reason) = facts.of_group(name) {
             let (severity, command) = match reason.level() {
-                Level::Down => {
-                    let command = format!("lvsctl vip set {name} trial=false");
-                    (Severity::Outage, format!("start keepalived, or end the trial: {command}"))
-                }
+                Level::Down => (
+                    Severity::Outage,
+                    format!(
+                        "start keepalived, or end the trial: lvsctl vip set {name} trial=false"
+                    ),
+                ),
                 Level::Serving | Level::Degraded | Level::Unknown => {
                     (Severity::Trouble, "lvsctl vip status".to_owned())
                 }
