@@ -10,7 +10,7 @@ use lvsmesh_proto::internal::v1::{FetchLeaseKeyRequest, FetchLeaseKeyResponse, L
 use lvsmesh_proto::v1;
 use tonic::Request;
 
-use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::call_error::{CallError, require_member};
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::pki::ca_replacement::{begin, rotation_status};
 use crate::pki::handle::Pki;
@@ -73,10 +73,7 @@ async fn rotate_ca_on_leader(
         return Err(CallError::NotLeader);
     }
     let state = pki.fleet.applied_state();
-    let id = |name: &String| match state.member_by_name(name) {
-        Some(member) => Ok(member.id),
-        None => Err(CallError::UnknownNode { name: name.clone() }),
-    };
+    let id = |name: &String| require_member(&state, name).map(|member| member.id);
     let without = message.without.iter().map(id).collect::<Result<BTreeSet<_>, _>>()?;
     let tokens = || u32::try_from(state.join_tokens().tokens().len()).unwrap_or(u32::MAX);
     let (to, tokens, in_progress) = match &state.authorities().rotation {

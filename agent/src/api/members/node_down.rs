@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Request;
 
 use super::vote_swap::swap_vote;
-use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::call_error::{CallError, require_member};
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
 
@@ -26,9 +26,7 @@ pub(crate) async fn declare_node_down(
     let context = CallContext::for_idempotent_call(&request);
     let name = request.into_inner().name;
     let state = fleet.applied_state();
-    let Some(partner) = state.member_by_name(&name) else {
-        return Err(CallError::UnknownNode { name });
-    };
+    let partner = require_member(&state, &name)?;
     let refuse = |reason: String| CallError::NotDeclaredDown { name: name.clone(), reason };
     let survivor = fleet.identity.name.clone();
     if let Some(non_member) = fleet.membership.non_member() {

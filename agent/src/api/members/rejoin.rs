@@ -5,7 +5,7 @@ use tonic::{Request, Status};
 
 use super::{admission, remove_node};
 use crate::api::access::tokens;
-use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::call_error::{CallError, require_member};
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::calls::peer_authentication::check_sender;
 use crate::pki::handle::Pki;
@@ -15,8 +15,7 @@ pub(crate) async fn authorize_rejoin(
     request: Request<RejoinRequest>,
 ) -> Result<RejoinResponse, CallError> {
     let (state, name) = (pki.fleet.applied_state(), &request.get_ref().name);
-    let member =
-        state.member_by_name(name).ok_or_else(|| CallError::UnknownNode { name: name.clone() })?;
+    let member = require_member(&state, name)?;
     check_sender(&request, member.id.0)?;
     // The caller may be a clone of a running node.
     admission::ensure_not_running(&pki.fleet, member).await?;

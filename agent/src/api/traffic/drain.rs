@@ -21,7 +21,7 @@ use tonic::{Request, Response};
 use super::last_server::Outages;
 use crate::api::changes::apply::validate_message_len;
 use crate::api::reads::explain_weights;
-use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::call_error::{CallError, require_member};
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::sets::set_holders::GroupReports;
@@ -311,9 +311,7 @@ pub(crate) fn resolve_target(state: &State, target: &str) -> Result<Vec<Place>, 
     if let Ok(address) = target.parse::<IpAddr>() {
         return Ok(vec![Place::all_ports(address)]);
     }
-    let member = state
-        .member_by_name(target)
-        .ok_or_else(|| CallError::UnknownNode { name: target.to_owned() })?;
+    let member = require_member(state, target)?;
     let mut addresses = state.machine_addresses(member);
     // Another member may have come to report an address since this node's drain or override began.
     let marked = state.drains().map(|(it, _)| it).chain(state.overrides().map(|(it, _)| it));

@@ -9,7 +9,7 @@ use lvsmesh_proto::v1;
 use tonic::Request;
 
 use crate::api::changes::apply::validate_message_len;
-use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::call_error::{CallError, require_member};
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::reports::fleet_view::all_set_views;
@@ -37,8 +37,7 @@ async fn drain_on_leader(
 ) -> Result<v1::DrainDirectorResponse, CallError> {
     let v1::DrainDirectorRequest { name, undo, message, .. } = request;
     let state = fleet.applied_state();
-    let member =
-        state.member_by_name(name).ok_or_else(|| CallError::UnknownNode { name: name.clone() })?;
+    let member = require_member(&state, name)?;
     let groups: Vec<&Vip> =
         state.document().routed().filter(|vip| vip.routed.includes(member)).collect();
 

@@ -12,7 +12,7 @@ use lvsmesh_proto::v1::{FailoverRequest, FailoverResponse};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
-use crate::fleet::calls::call_error::CallError;
+use crate::fleet::calls::call_error::{CallError, require_member};
 use crate::fleet::calls::leader_forwarding::{CallContext, map_remote_status};
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::reports::fleet_view::set_view;
@@ -192,9 +192,7 @@ fn choose_target<'a>(
             .best_other(holder)
             .and_then(|id| state.member(id))
             .ok_or_else(|| no_target_error(state, view, holder))?,
-        name => state
-            .member_by_name(name)
-            .ok_or_else(|| CallError::UnknownNode { name: name.to_owned() })?,
+        name => require_member(state, name)?,
     };
     let objection = view.objection(holder, target.id).filter(|_| !request.for_removal);
     match ineligible_reason(view, target).or(objection) {

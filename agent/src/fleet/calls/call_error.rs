@@ -9,8 +9,10 @@ mod status;
 use lvsmesh_core::command::{Outcome, Rejection};
 use lvsmesh_core::document::Fault;
 use lvsmesh_core::fleet::peer_identity::Mismatch;
+use lvsmesh_core::model::Member;
 use lvsmesh_core::pki::join_tokens::TokenRefusal;
 use lvsmesh_core::pki::operators::OperatorRole;
+use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::v1;
 use tonic::{Code, Status};
@@ -285,6 +287,11 @@ fn describe_older_client(level: Option<u32>, needed: u32, key: Option<&str>) -> 
     let level = level.map_or("no feature level".to_owned(), |it| format!("feature level {it}"));
     let loss = key.map_or("keys that it does not know".to_owned(), |key| format!("`{key}`"));
     format!("this client declares {level}, and could drop {loss}: level {needed} is required")
+}
+
+/// Returns the member that a request names.
+pub(crate) fn require_member<'a>(state: &'a State, name: &str) -> Result<&'a Member, CallError> {
+    state.member_by_name(name).ok_or_else(|| CallError::UnknownNode { name: name.to_owned() })
 }
 
 impl CallError {

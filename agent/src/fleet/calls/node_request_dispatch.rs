@@ -7,7 +7,7 @@ use lvsmesh_proto::v1::control_client::ControlClient;
 use tokio::time::timeout_at;
 use tonic::{Code, Request, Response, Status};
 
-use super::call_error::CallError;
+use super::call_error::{CallError, require_member};
 use super::leader_forwarding::{CallContext, map_remote_status};
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::reports::node_status::reported_set_holder;
@@ -58,11 +58,7 @@ impl FleetHandle {
                 let set = state.document().failover_sets().pop_first().cloned().unwrap_or_default();
                 reported_set_holder(&responses, &set).and_then(|(id, _)| state.member(id))
             }
-            name => Some(
-                state
-                    .member_by_name(name)
-                    .ok_or_else(|| CallError::UnknownNode { name: name.to_owned() })?,
-            ),
+            name => Some(require_member(&state, name)?),
         };
         Ok(member.filter(|member| member.id != self.identity.id).cloned())
     }
