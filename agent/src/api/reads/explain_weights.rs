@@ -114,9 +114,8 @@ async fn read_table(
         &member.name,
         async || ipvs_table::read(kernel).await,
         async |mut control, node| {
-            control
-                .list_ipvs(context.request(v1::ListIpvsRequest { node, count_connections: false }))
-                .await
+            let request = v1::ListIpvsRequest { node, count_connections: false };
+            control.list_ipvs(context.request(request)).await
         },
     );
     let response = call.await.map_err(|error| error.to_string())?;

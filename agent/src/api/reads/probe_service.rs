@@ -78,12 +78,9 @@ async fn probe_from_node(
             Err(reason) => Err(CallError::Remote(Box::new(Status::failed_precondition(reason)))),
         }
     };
-    handles
-        .fleet
-        .call_node(context, name, probe_locally, async |mut control, node| {
-            control
-                .probe_service(context.request(v1::ProbeServiceRequest { node, ..request.clone() }))
-                .await
-        })
-        .await
+    let call = handles.fleet.call_node(context, name, probe_locally, async |mut control, node| {
+        let request = v1::ProbeServiceRequest { node, ..request.clone() };
+        control.probe_service(context.request(request)).await
+    });
+    call.await
 }

@@ -68,13 +68,10 @@ impl PeerService {
         }
         match &caller {
             Some(Caller::Certified(peer)) if !context.forwarded && peer.name != candidate.name => {
-                return Err(CallError::Field {
-                    field: "candidate.name",
-                    reason: format!(
-                        "node name `{}` does not match the client certificate of {peer}",
-                        candidate.name
-                    ),
-                });
+                let name = &candidate.name;
+                let reason =
+                    format!("node name `{name}` does not match the client certificate of {peer}");
+                return Err(CallError::Field { field: "candidate.name", reason });
             }
             Some(Caller::Unverified) | None => tracing::warn!(
                 name = candidate.name,
@@ -82,21 +79,12 @@ impl PeerService {
             ),
             Some(Caller::Certified(_) | Caller::Local(_) | Caller::Stranger) => {}
         }
-        self.handles
-            .fleet
-            .leader
-            .call(
-                &context,
-                || self.admit_on_leader(&candidate, &message, context.from),
-                async |channels, address| {
-                    channels
-                        .peer_client(address)
-                        .join(context.request(message.clone()))
-                        .await
-                        .map(Response::into_inner)
-                },
-            )
-            .await
+        let admit = || self.admit_on_leader(&candidate, &message, context.from);
+        let call = self.handles.fleet.leader.call(&context, admit, async |channels, address| {
+            let request = context.request(message.clone());
+            channels.peer_client(address).join(request).await.map(Response::into_inner)
+        });
+        call.await
     }
 
     /// Delivers a batch of Raft messages if it is addressed to this node and its sender is a member.
@@ -107,20 +95,10 @@ impl PeerService {
     ) -> Result<(), CallError> {
         let Handles { fleet, clone_detector, .. } = &self.handles;
         let identity = &fleet.identity;
-        if batch.fleet != identity.fleet {
-            return Err(CallError::Field {
-                field: "fleet",
-                reason: format!(
-                    "wrong fleet `{}`: this agent is in fleet `{}`",
-                    batch.fleet, identity.fleet
-                ),
-            });
-        }
+        check_fleet_name(&batch.fleet, &identity.fleet)?;
         if batch.to != identity.id.0 {
-            return Err(CallError::Field {
-                field: "to",
-                reason: format!("wrong node ID {}: this is node {}", batch.to, identity.id),
-            });
+            let reason = format!("wrong node ID {}: this is node {}", batch.to, identity.id);
+            return Err(CallError::Field { field: "to", reason });
         }
         let (from, view) = (NodeId(batch.from), fleet.authenticator().fleet_view());
         let claim = Claim { node: Some(from), epoch: Some(batch.epoch), ..claim.clone() };
@@ -175,6 +153,14 @@ fn parse_connection_digests(request: &wire::CompareRequest) -> Result<BTreeSet<u
         return Err(CallError::Field { field: "digests", reason });
     }
     Ok(request.digests.iter().copied().collect())
+}
+
+fn check_fleet_name(fleet: &str, own_fleet: &str) -> Result<(), CallError> {
+    if fleet != own_fleet {
+        let reason = format!("wrong fleet `{fleet}`: this agent is in fleet `{own_fleet}`");
+        return Err(CallError::Field { field: "fleet", reason });
+    }
+    Ok(())
 }
 
 implement_service!(
@@ -252,11 +238,7 @@ implement_service!(
         ) -> Result<wire::GreetResponse, CallError> {
             let claim = request.extensions().get::<Claim>().cloned().unwrap_or_default();
             let wire::GreetRequest { fleet, id, incarnation, epoch } = request.into_inner();
-            let own_fleet = &self.handles.fleet.identity.fleet;
-            if fleet != *own_fleet {
-                let reason = format!("wrong fleet `{fleet}`: this agent is in fleet `{own_fleet}`");
-                return Err(CallError::Field { field: "fleet", reason });
-            }
+            check_fleet_name(&fleet, &self.handles.fleet.identity.fleet)?;
             let claim = Claim { node: Some(NodeId(id)), epoch: Some(epoch), ..claim };
             let Handles { fleet, clone_detector, .. } = &self.handles;
             let view = fleet.authenticator().fleet_view();
@@ -478,11 +460,9 @@ implement_service!(
         ) -> Result<wire::CompareResponse, CallError> {
             let digests = parse_connection_digests(request.get_ref())?;
             let doing = "compare the IPVS connections";
-            let result = failback::synced_connections::handle_compare_request(
-                digests,
-                failback::synced_connections::max_entries(request.get_ref()),
-            )
-            .await;
+            let max_entries = failback::synced_connections::max_entries(request.get_ref());
+            let result =
+                failback::synced_connections::handle_compare_request(digests, max_entries).await;
             result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))
         }
 
@@ -501,11 +481,8 @@ implement_service!(
             request: Request<wire::OrderRequest>,
         ) -> Result<wire::OrderResponse, CallError> {
             let doing = "read the order of real servers";
-            let result = hash_scheduler_sync::handle_order_request(
-                &self.handles.hash_scheduler_sync,
-                &request.into_inner(),
-            )
-            .await;
+            let (order, message) = (&self.handles.hash_scheduler_sync, request.into_inner());
+            let result = hash_scheduler_sync::handle_order_request(order, &message).await;
             result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))
         }
     }

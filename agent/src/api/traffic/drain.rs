@@ -37,19 +37,12 @@ pub(crate) async fn drain_real_servers(
     let context = CallContext::for_idempotent_call_by(&request, &unverified);
     let message = request.into_inner();
     validate_message_len(&message.message)?;
-    fleet
-        .call_leader_or_holder(
-            &context,
-            || execute_drain(fleet, checks, &message, &context),
-            async |channels, address| {
-                channels
-                    .control_client(address)
-                    .drain(context.request(message.clone()))
-                    .await
-                    .map(Response::into_inner)
-            },
-        )
-        .await
+    let execute = || execute_drain(fleet, checks, &message, &context);
+    let call = fleet.call_leader_or_holder(&context, execute, async |channels, address| {
+        let request = context.request(message.clone());
+        channels.control_client(address).drain(request).await.map(Response::into_inner)
+    });
+    call.await
 }
 
 async fn execute_drain(

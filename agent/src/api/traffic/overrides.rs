@@ -29,19 +29,12 @@ pub(crate) async fn set_override(
     let context = CallContext::for_idempotent_call_by(&request, &unverified);
     let message = request.into_inner();
     let verdict = parse_verdict(&message)?;
-    fleet
-        .call_leader_or_holder(
-            &context,
-            || execute_override(fleet, &message, verdict, &context),
-            async |channels, address| {
-                channels
-                    .control_client(address)
-                    .set_override(context.request(message.clone()))
-                    .await
-                    .map(Response::into_inner)
-            },
-        )
-        .await
+    let execute = || execute_override(fleet, &message, verdict, &context);
+    let call = fleet.call_leader_or_holder(&context, execute, async |channels, address| {
+        let request = context.request(message.clone());
+        channels.control_client(address).set_override(request).await.map(Response::into_inner)
+    });
+    call.await
 }
 
 async fn execute_override(

@@ -57,13 +57,8 @@ pub(crate) async fn sync_pool(
         let mut request = context.request(forwarded);
         // The context's deadline is meant for a unary call and must not end the stream.
         request.metadata_mut().remove("grpc-timeout");
-        let response = pools
-            .fleet
-            .channels
-            .control_client(leader)
-            .sync_pool(request)
-            .await
-            .map_err(map_stream_status)?;
+        let mut client = pools.fleet.channels.control_client(leader);
+        let response = client.sync_pool(request).await.map_err(map_stream_status)?;
         return Ok(response.into_inner().map(|it| it.map_err(map_stream_status)).boxed());
     }
     let Some(first) = messages.message().await? else {

@@ -231,17 +231,11 @@ async fn record_in_history(fleet: &FleetHandle, context: &CallContext, request: 
     let has_leader = fleet.raft.status.borrow().has_working_leader();
     let deadline = context.deadline.min(Instant::now() + fleet.timeouts.answer);
     let context = CallContext { deadline, ..context.clone() };
-    let record = fleet.leader.call(
-        &context,
-        || fleet.record_audit_entry(&context, command_line(&request)),
-        async |channels, address| {
-            channels
-                .control_client(address)
-                .failover(context.request(request.clone()))
-                .await
-                .map(drop)
-        },
-    );
+    let on_leader = || fleet.record_audit_entry(&context, command_line(&request));
+    let record = fleet.leader.call(&context, on_leader, async |channels, address| {
+        let forwarded = context.request(request.clone());
+        channels.control_client(address).failover(forwarded).await.map(drop)
+    });
     if !has_leader || record.await.is_err() {
         let command = command_line(&request);
         tracing::warn!(

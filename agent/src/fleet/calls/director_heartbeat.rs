@@ -19,13 +19,8 @@ pub(crate) async fn send_to_leader(
         return handle_heartbeat(fleet, request).await.ok();
     }
     let address = fleet.applied_state().member(leader)?.grpc;
-    fleet
-        .channels
-        .peer_client(address)
-        .report_routes(request)
-        .await
-        .ok()
-        .map(tonic::Response::into_inner)
+    let response = fleet.channels.peer_client(address).report_routes(request).await.ok()?;
+    Some(response.into_inner())
 }
 
 /// Handles a heartbeat on the leader, and commits the routes that changed.
