@@ -10,6 +10,7 @@ use lvsmesh_proto::internal::v1::{FetchLeaseKeyRequest, FetchLeaseKeyResponse, L
 use lvsmesh_proto::v1;
 use tonic::Request;
 
+use crate::api::access::operator_certificates::renew_operator_certificate;
 use crate::fleet::calls::call_error::{CallError, require_member};
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::pki::ca_replacement::{begin, rotation_status};
@@ -90,14 +91,9 @@ async fn rotate_ca_on_leader(
     let next_ca_signs =
         state.authorities().rotation.as_ref().is_some_and(|rotation| rotation.signs);
     let expiring = expiring.filter(|it| it.outgoing || !next_ca_signs).map(Into::into).collect();
-    let renewed = super::operator_certificates::renew_operator_certificate(
-        pki,
-        context,
-        &message.renewal,
-        to,
-    )
-    .await
-    .map_err(CallError::after_commit)?;
+    let renewed = renew_operator_certificate(pki, context, &message.renewal, to)
+        .await
+        .map_err(CallError::after_commit)?;
     let to = Pin::from(to).to_string();
     if !in_progress {
         let recorded = pki.fleet.record_audit_entry(context, "ca rotate".to_owned()).await;

@@ -101,15 +101,10 @@ pub(crate) async fn renew_operator_certificate(
         lifetime_ms: current.end_ms.saturating_sub(unix_ms()),
         request: request.to_vec(),
     })?;
-    issue_operator_certificate(
-        &pki.fleet,
-        &issuer,
-        Some((to, current)),
-        &certificate_request,
-        context,
-    )
-    .await
-    .map(Some)
+    let renewal = Some((to, current));
+    let issued =
+        issue_operator_certificate(&pki.fleet, &issuer, renewal, &certificate_request, context);
+    issued.await.map(Some)
 }
 
 /// Signs an operator certificate and records it in the log. Runs on the leader. In a rotation, `renewal` has the new
@@ -122,22 +117,18 @@ async fn issue_operator_certificate(
     context: &CallContext,
 ) -> Result<v1::CreateOperatorResponse, CallError> {
     let fleet_name = fleet.identity.fleet.clone();
-    let subject = Subject { fleet: &fleet_name, name: &certificate_request.name };
+    let CertificateRequest { name, role, lifetime, signing_request } = certificate_request;
+    let subject = Subject { fleet: &fleet_name, name };
     let certificate = issuer
-        .sign_operator(
-            &certificate_request.signing_request,
-            subject,
-            certificate_request.role,
-            certificate_request.lifetime,
-        )
+        .sign_operator(signing_request, subject, *role, *lifetime)
         .map_err(|error| CallError::Internal { doing: "sign", reason: chain(&error) })?;
     let unix_ms = unix_ms();
-    let lifetime = u64::try_from(certificate_request.lifetime.as_millis()).unwrap_or(u64::MAX);
+    let lifetime = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
     let start_ms = renewal.and_then(|(_, replaced)| replaced.start_ms).unwrap_or(unix_ms);
     let operator = Operator {
-        name: certificate_request.name.clone(),
-        role: certificate_request.role,
-        key: certificate_request.signing_request.fingerprint(),
+        name: name.clone(),
+        role: *role,
+        key: signing_request.fingerprint(),
         start_ms: Some(start_ms),
         end_ms: unix_ms.saturating_add(lifetime),
         author: context.author.clone(),
@@ -147,7 +138,7 @@ async fn issue_operator_certificate(
     let description = operator.audited_command();
     let command = Command::AddOperator { operator: operator.clone(), unix_ms };
     fleet.propose_audited(context, description, command).await?;
-    tracing::info!(name = certificate_request.name, role = %certificate_request.role, author = context.author, "operator certificate issued");
+    tracing::info!(name, %role, author = context.author, "operator certificate issued");
     Ok(v1::CreateOperatorResponse {
         operator: Some((&operator).into()),
         fleet: fleet_name,
@@ -234,6 +225,7 @@ pub(crate) fn who_am_i(
     let state = fleet.applied_state();
     let can_forward = state.join_tokens().are_unused()
         || state.member(fleet.identity.id).is_none_or(|own_node| own_node.is_director());
+    let effective_role = if can_forward { context.role } else { OperatorRole::Viewer };
     v1::WhoAmIResponse {
         name: context.author,
         role: context.role.to_string(),
@@ -241,10 +233,7 @@ pub(crate) fn who_am_i(
         from: context.from.map_or_else(String::new, |address| address.to_string()),
         end_unix_ms: expiry_secs.map_or(0, |seconds| seconds.saturating_mul(1000)),
         node: fleet.identity.name.clone(),
-        permissions: permissions(
-            if can_forward { context.role } else { OperatorRole::Viewer },
-            own_node,
-        ),
+        permissions: permissions(effective_role, own_node),
     }
 }
 

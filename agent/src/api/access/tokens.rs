@@ -105,9 +105,9 @@ pub(crate) async fn issue_rejoin_token(
         names: member.name.clone(),
         ..v1::CreateTokenRequest::default()
     };
-    Ok(issue_token(fleet, keys, context, &parse_token_template(&request)?, request.lifetime_ms)
-        .await?
-        .1)
+    let template = parse_token_template(&request)?;
+    let (_, token) = issue_token(fleet, keys, context, &template, request.lifetime_ms).await?;
+    Ok(token)
 }
 
 /// Returns the gRPC address of the director that a new node should contact. Prefers this node, because another director

@@ -121,18 +121,14 @@ pub(crate) async fn validate_change(
 }
 
 fn change_faults(state: &State, document: &Document) -> Vec<Fault> {
-    let mut faults = document::added_violations(document, state.declared_document());
-    faults.extend(document.added_member_addresses(state.declared_document(), state.members()));
+    let declared = state.declared_document();
+    let mut faults = document::added_violations(document, declared);
+    faults.extend(document.added_member_addresses(declared, state.members()));
     faults.extend(document::routing_loops(document, state.members()));
-    faults.extend(document::abandoned_groups(document, state.declared_document(), state.members()));
-    faults.extend(trials::change_faults(state.declared_document(), document));
+    faults.extend(document::abandoned_groups(document, declared, state.members()));
+    faults.extend(trials::change_faults(declared, document));
     let (all_directors, voting) = all_and_voting_directors(state);
-    faults.extend(failover_set_faults(
-        document,
-        state.declared_document(),
-        &all_directors,
-        &voting,
-    ));
+    faults.extend(failover_set_faults(document, declared, &all_directors, &voting));
     faults
 }
 
@@ -334,9 +330,10 @@ pub(crate) async fn document_warnings(
 
 /// Returns the warnings that need no answer from other nodes.
 fn change_warnings(state: &State, document: &Document) -> Vec<String> {
-    let mut warnings = document::advice_on_change(state.declared_document(), document);
+    let declared = state.declared_document();
+    let mut warnings = document::advice_on_change(declared, document);
     warnings.extend(lvsmesh_core::change::auto_rollback::lockout_warnings(state, document));
-    warnings.extend(trials::change_warnings(state.declared_document(), document));
+    warnings.extend(trials::change_warnings(declared, document));
     let without_trials = document.without_trials();
     let active = without_trials.as_ref().unwrap_or(document);
     warnings.extend(document::attach_changes(active, state.document()));
@@ -351,19 +348,10 @@ fn change_warnings(state: &State, document: &Document) -> Vec<String> {
     warnings.extend(lost_persistence_warning(state, document));
     warnings.extend(lost_standby_warnings(state, document));
     let (all_directors, voting) = all_and_voting_directors(state);
-    warnings.extend(failover_set_warnings(
-        document,
-        state.declared_document(),
-        &all_directors,
-        &voting,
-    ));
+    warnings.extend(failover_set_warnings(document, declared, &all_directors, &voting));
     let voters = lvsmesh_core::fleet::membership::voters(state.members());
-    warnings.extend(document::advice_on_voters(
-        document,
-        state.no_quorum_with(document),
-        voters.len(),
-        voting.len(),
-    ));
+    let no_quorum = state.no_quorum_with(document);
+    warnings.extend(document::advice_on_voters(document, no_quorum, voters.len(), voting.len()));
     warnings
 }
 

@@ -23,9 +23,8 @@ pub(crate) fn live_directors(
     for (id, response) in successful_responses(responses).filter(|(id, _)| voters.contains(id)) {
         let names: BTreeSet<String> = response.interfaces.iter().cloned().collect();
         directors.interfaces.insert(id, Some(names).filter(|names| !names.is_empty()));
-        directors
-            .own_interfaces
-            .insert(id, response.own_interfaces.iter().map(Into::into).collect());
+        let own_interfaces = response.own_interfaces.iter().map(Into::into).collect();
+        directors.own_interfaces.insert(id, own_interfaces);
         let fitness = Fitness::from(response);
         directors.tracked.insert((SetName::DEFAULT, id), fitness.programs);
         for (set, reported) in &response.sets {
@@ -39,9 +38,8 @@ pub(crate) fn live_directors(
         unclaimable.push(fitness.unclaimable);
     }
     for set in state.document().named_sets().chain([&SetName::DEFAULT]) {
-        directors
-            .holders
-            .extend(reported_set_holder(responses, set).map(|(id, _)| (set.clone(), id)));
+        let holder = reported_set_holder(responses, set);
+        directors.holders.extend(holder.map(|(id, _)| (set.clone(), id)));
     }
 
     // A group that only lacks a holder at this moment counts as served, because a failover may be under way.

@@ -167,10 +167,9 @@ async fn plan_locally(
     response.nodes = collect_node_plans(kernel, context, members, command, revision).await;
     if state.document().routed().next().is_some() || state.document().named_sets().next().is_some()
     {
-        response.connections_cut = Some(total_dropped_connections(
-            &response.nodes,
-            state.document().fleet.ipvs.sync.is_some(),
-        ));
+        let has_sync_daemon = state.document().fleet.ipvs.sync.is_some();
+        response.connections_cut =
+            Some(total_dropped_connections(&response.nodes, has_sync_daemon));
     }
     Ok(response)
 }

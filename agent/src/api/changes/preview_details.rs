@@ -57,9 +57,8 @@ pub(crate) async fn collect(
         };
         for (protocol, sockets) in [(Protocol::Tcp, tcp_listeners), (Protocol::Udp, udp_listeners)]
         {
-            usage
-                .listeners
-                .extend(sockets.iter().filter_map(|it| Some((protocol, it.parse().ok()?))));
+            let listeners = sockets.iter().filter_map(|it| Some((protocol, it.parse().ok()?)));
+            usage.listeners.extend(listeners);
         }
         for (service, wire::OpenConnections { active, inactive }) in connections {
             usage.connections.insert(service, OpenConnections { active, inactive });
@@ -102,10 +101,8 @@ pub(crate) async fn read(
         let list = move |is_tcp| {
             let is_for_vip = |address: IpAddr| address.is_unspecified() || vips.contains(&address);
             let sockets = listening(is_tcp).into_iter().flatten();
-            sockets
-                .filter(|it| is_for_vip(it.ip().to_canonical()))
-                .map(|it| it.to_string())
-                .collect()
+            let for_vips = sockets.filter(|it| is_for_vip(it.ip().to_canonical()));
+            for_vips.map(|it| it.to_string()).collect()
         };
         let lists = spawn_blocking(move || (list(true), list(false))).await;
         (response.tcp_listeners, response.udp_listeners) = lists.unwrap_or_default();

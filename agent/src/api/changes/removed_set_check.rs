@@ -29,12 +29,8 @@ fn find_fault(state: &State, responses: &NodeResponses, document: &Document) -> 
     let mut widened = BTreeMap::new();
     for (id, response) in successful_responses(responses) {
         for item in &response.excluding_items {
-            widened.extend(
-                item.sets
-                    .iter()
-                    .find(|set| !remaining.contains(set))
-                    .map(|set| (id, (&item.name, set))),
-            );
+            let removed = item.sets.iter().find(|set| !remaining.contains(set));
+            widened.extend(removed.map(|set| (id, (&item.name, set))));
         }
     }
     widened.first_key_value()?;

@@ -45,13 +45,8 @@ pub(crate) fn authorize(
     request: &v1::PlanRequest,
 ) -> Result<(), CallError> {
     if context.role < OperatorRole::Editor {
-        let who = context.author.clone();
-        return Err(insufficient_role_error(
-            who,
-            context.role,
-            OperatorRole::Editor,
-            &fleet.applied_state(),
-        ));
+        let (who, state) = (context.author.clone(), fleet.applied_state());
+        return Err(insufficient_role_error(who, context.role, OperatorRole::Editor, &state));
     }
     if !request.clients_only || request.simulate.is_some() {
         let reason = "needs `clients_only`, and cannot be combined with `simulate`".to_owned();

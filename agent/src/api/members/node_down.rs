@@ -56,10 +56,8 @@ pub(crate) async fn declare_node_down(
     );
 
     let mut status = fleet.raft.status.clone();
-    if !timeout_at(context.deadline, status.wait_for(|it| it.settled))
-        .await
-        .is_ok_and(|it| it.is_ok())
-    {
+    let settled = status.wait_for(|it| it.settled);
+    if !timeout_at(context.deadline, settled).await.is_ok_and(|it| it.is_ok()) {
         return Err(CallError::Unconfirmed { quorum: false });
     }
     fleet.record_audit_entry(&context, format!("node down {name}")).await?;

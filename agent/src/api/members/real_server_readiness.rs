@@ -48,12 +48,8 @@ impl ReadinessBatcher {
             }
         };
         let members = u32::try_from(state.members().len()).unwrap_or(u32::MAX);
-        self.submit_batched(
-            readiness,
-            MIN_BATCH_WINDOW.max(BATCH_WINDOW_PER_MEMBER * members),
-            propose,
-        )
-        .await
+        let window = MIN_BATCH_WINDOW.max(BATCH_WINDOW_PER_MEMBER * members);
+        self.submit_batched(readiness, window, propose).await
     }
 
     /// Batches a report with those that arrive within `window` of the batch's first report.

@@ -191,12 +191,8 @@ fn removal_outage(
 async fn groups_still_announced(fleet: &FleetHandle, name: &str) -> Vec<String> {
     let state = fleet.applied_state();
     let Some(member) = state.member_by_name(name) else { return Vec::new() };
-    let groups: Vec<String> = state
-        .document()
-        .routed()
-        .filter(|vip| vip.routed.includes(member))
-        .map(|vip| vip.name.clone())
-        .collect();
+    let routed = state.document().routed().filter(|vip| vip.routed.includes(member));
+    let groups: Vec<String> = routed.map(|vip| vip.name.clone()).collect();
     if groups.is_empty() || fleet.query_status(member).await.is_ok() { Vec::new() } else { groups }
 }
 
@@ -243,15 +239,11 @@ async fn prepare_removal(
         let unreachable = unreachable.filter(|id| **id != member.id);
         let names = unreachable
             .map(|id| state.member(*id).map_or_else(|| id.to_string(), |m| m.name.clone()));
-        return Err(CallError::Needed {
-            name: name.to_owned(),
-            silent: names.collect::<Vec<_>>().join(", "),
-        });
+        let silent = names.collect::<Vec<_>>().join(", ");
+        return Err(CallError::Needed { name: name.to_owned(), silent });
     }
-    let handover_context = CallContext {
-        deadline: deadline.min(Instant::now() + HANDOVER_TIMEOUT),
-        ..context.clone()
-    };
+    let handover_deadline = deadline.min(Instant::now() + HANDOVER_TIMEOUT);
+    let handover_context = CallContext { deadline: handover_deadline, ..context.clone() };
     set_failover::hand_over_before_removal(&handover.fleet, &handover_context, member).await;
     if status.voters.len() < 2 || member.id != status.id {
         return Ok(());

@@ -96,10 +96,9 @@ pub(crate) async fn explain_service_weights(
             response.pools.iter_mut().for_each(add_connection_limits);
         }
     }
-    response
-        .pools
-        .iter_mut()
-        .for_each(|pool| annotate_missing_listeners(pool, &response.listens, &not_listening));
+    for pool in &mut response.pools {
+        annotate_missing_listeners(pool, &response.listens, &not_listening);
+    }
     Ok(response)
 }
 

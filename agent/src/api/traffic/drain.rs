@@ -86,15 +86,9 @@ async fn execute_drain(
                 .unwrap_or_default();
         }
         if request.undo && !places.is_empty() {
-            response.warnings.extend(
-                fleet
-                    .submit_noop_undo(
-                        context,
-                        audit_description(request),
-                        Command::Rebooted { places },
-                    )
-                    .await?,
-            );
+            let command = Command::Rebooted { places };
+            let submit = fleet.submit_noop_undo(context, audit_description(request), command);
+            response.warnings.extend(submit.await?);
         }
         return Ok(response);
     }
@@ -144,9 +138,8 @@ async fn execute_drain(
         response.warnings.extend(drain_warnings(&state, &request.service, &selected));
         response.warnings.extend(foreign_master_warnings(fleet, &request.service, &selected).await);
     }
-    response.warnings.extend(
-        fleet.submit_drain_or_override(context, audit_description(request), command).await?,
-    );
+    let submit = fleet.submit_drain_or_override(context, audit_description(request), command);
+    response.warnings.extend(submit.await?);
     tracing::info!(
         what = request.what,
         service = request.service,
@@ -224,10 +217,8 @@ fn drain_warnings(
     let ipvs = &state.document().fleet.ipvs;
     let relies_on_hashing = ipvs.connections.are_kept() && ipvs.sync.is_none();
     let mut warnings = Vec::new();
-    for view in kernel_target::explain(state)
-        .iter()
-        .filter(|view| only_service.is_empty() || view.name == only_service)
-    {
+    let views = kernel_target::explain(state);
+    for view in views.iter().filter(|view| only_service.is_empty() || view.name == only_service) {
         let ready = view.real_servers.iter().filter(|it| it.is_ready());
         let (leaving, staying): (Vec<_>, Vec<_>) =
             ready.partition(|it| drained.contains(&it.address));

@@ -84,9 +84,8 @@ async fn drain_on_leader(
     }
     if held_groups().next().is_some() {
         let (voters, reports) = fleet.query_voters().await;
-        response
-            .warnings
-            .extend(missing_substitute_warnings(all_set_views(&state, &voters, &reports), member));
+        let views = all_set_views(&state, &voters, &reports);
+        response.warnings.extend(missing_substitute_warnings(views, member));
     } else if !member.is_director()
         && fleet.identity.id == member.id
         && !state.document().is_all_routed()
@@ -104,13 +103,8 @@ async fn drain_on_leader(
     };
     let description =
         format!("drain --director {name}{}{message}", if message.is_empty() { "" } else { ": " });
-    fleet
-        .propose_audited(
-            context,
-            description,
-            Command::DrainDirector { name: name.clone(), drain: Some(drain) },
-        )
-        .await?;
+    let command = Command::DrainDirector { name: name.clone(), drain: Some(drain) };
+    fleet.propose_audited(context, description, command).await?;
     Ok(response)
 }
 

@@ -99,14 +99,9 @@ fn check_directors(document: &Document, set: &SetName, target: &Member) -> Resul
     let excludes_target =
         |vip: &&Vip| !vip.directors.is_empty() && !vip.directors.contains(&target.name);
     let Some(vip) = document.groups_in(set).find(excludes_target) else { return Ok(()) };
-    Err(CallError::Unfit {
-        name: target.name.clone(),
-        reason: format!(
-            "the `directors` of VIP group {} are {}",
-            vip.name,
-            vip.directors.join(", ")
-        ),
-    })
+    let directors = vip.directors.join(", ");
+    let reason = format!("the `directors` of VIP group {} are {directors}", vip.name);
+    Err(CallError::Unfit { name: target.name.clone(), reason })
 }
 
 #[cfg(test)]

@@ -54,17 +54,10 @@ async fn execute_override(
     }
     let has_target_address = |place: &Place| places.iter().any(|it| it.address == place.address);
     if verdict.is_none() && !state.overrides().any(|(place, _)| has_target_address(place)) {
-        let local_warning = fleet
-            .submit_noop_undo(
-                context,
-                audit_description(request, None),
-                Command::Override { places, value: None },
-            )
-            .await?;
-        return Ok(v1::SetOverrideResponse {
-            warnings: local_warning.into_iter().collect(),
-            ..Default::default()
-        });
+        let command = Command::Override { places, value: None };
+        let submit = fleet.submit_noop_undo(context, audit_description(request, None), command);
+        let warnings = Vec::from_iter(submit.await?);
+        return Ok(v1::SetOverrideResponse { warnings, ..Default::default() });
     }
     let now = unix_ms();
     let end_ms = (request.lifetime_ms > 0).then(|| now.saturating_add(request.lifetime_ms));
@@ -121,12 +114,9 @@ fn parse_verdict(request: &v1::SetOverrideRequest) -> Result<Option<Verdict>, Ca
     let invalid = |field, reason| Err(CallError::Field { field, reason });
     let max_lifetime = MAX_OVERRIDE_LIFETIME.as_millis();
     if u128::from(request.lifetime_ms) > max_lifetime {
-        let (given, max_lifetime) =
-            (Duration::from_millis(request.lifetime_ms), text::duration(MAX_OVERRIDE_LIFETIME));
-        return invalid(
-            "lifetime_ms",
-            format!("{} exceeds the limit of {max_lifetime}", text::duration(given)),
-        );
+        let given = text::duration(Duration::from_millis(request.lifetime_ms));
+        let limit = text::duration(MAX_OVERRIDE_LIFETIME);
+        return invalid("lifetime_ms", format!("{given} exceeds the limit of {limit}"));
     }
     match (request.weight, request.up) {
         (Some(_), Some(_)) => {

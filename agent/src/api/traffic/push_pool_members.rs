@@ -138,30 +138,23 @@ fn require_push_pool(fleet: &FleetHandle, name: &str) -> Result<String, CallErro
 fn parse_real_servers(pool: &str, message: &SyncPoolRequest) -> Result<Vec<RealServer>, CallError> {
     if message.real_servers.len() > MAX_REAL_SERVERS {
         let count = message.real_servers.len();
-        return Err(CallError::invalid_field(
-            "real_servers",
-            format!(
-                "{count} real servers for pool `{pool}` exceed the limit of {MAX_REAL_SERVERS}"
-            ),
-        ));
+        let reason = format!(
+            "{count} real servers for pool `{pool}` exceed the limit of {MAX_REAL_SERVERS}"
+        );
+        return Err(CallError::invalid_field("real_servers", reason));
     }
     let parse_entry = |(index, server): (usize, &FoundServer)| {
         let FoundServer { address, port, weight } = server;
         let port = u16::try_from(*port).ok().filter(|port| *port > 0);
         let weight = weight.unwrap_or(1);
-        match address.parse::<IpAddr>().ok().zip(port) {
+        let reason = match address.parse::<IpAddr>().ok().zip(port) {
             Some((address, port)) if weight <= u32::from(u16::MAX) => {
-                Ok(RealServer::new(address, port, weight))
+                return Ok(RealServer::new(address, port, weight));
             }
-            Some(_) => Err(CallError::invalid_field(
-                "real_servers",
-                format!("entry {}: invalid weight {weight}: expected 0 to 65535", index + 1),
-            )),
-            None => Err(CallError::invalid_field(
-                "real_servers",
-                format!("entry {}: invalid address {address:?} or port {}", index + 1, server.port),
-            )),
-        }
+            Some(_) => format!("invalid weight {weight}: expected 0 to 65535"),
+            None => format!("invalid address {address:?} or port {}", server.port),
+        };
+        Err(CallError::invalid_field("real_servers", format!("entry {}: {reason}", index + 1)))
     };
     message.real_servers.iter().enumerate().map(parse_entry).collect()
 }
