@@ -173,18 +173,13 @@ impl FleetHandle {
         let number = self.serving.apply_locally(command.clone()).map_err(|error| {
             CallError::Internal { doing: "apply the change locally", reason: error.to_string() }
         })?;
-        let commit_timeout = self
-            .timeouts
-            .answer
-            .min(context.deadline.saturating_duration_since(Instant::now()) / 2);
+        let remaining = context.deadline.saturating_duration_since(Instant::now());
+        let commit_timeout = self.timeouts.answer.min(remaining / 2);
         if !is_local_only
             && timeout(commit_timeout, self.serving.wait_for_merge(number)).await.is_ok()
         {
-            let (_, dropped) = self.applied_state().check_local_change(
-                self.serving.pending_merge().journal,
-                base_index,
-                &command,
-            );
+            let (state, journal) = (self.applied_state(), self.serving.pending_merge().journal);
+            let (_, dropped) = state.check_local_change(journal, base_index, &command);
             return Ok(dropped.first().map(ToString::to_string));
         }
         if self.has_named_sets() {

@@ -378,10 +378,8 @@ pub(crate) fn uncommitted_changes_warning(commands: &[Command]) -> String {
             changes.extend(health_changes.iter().map(describe_health_change));
         } else if let Command::Suspect(suspects) = command {
             changes.extend(suspects.iter().map(|HealthChange { pool, real_server, fault }| {
-                format!(
-                    "{real_server} of pool {pool} is {}",
-                    if fault.is_some() { "suspect" } else { "no longer suspect" }
-                )
+                let verdict = if fault.is_some() { "suspect" } else { "no longer suspect" };
+                format!("{real_server} of pool {pool} is {verdict}")
             }));
         } else if let Command::Audited { record: act, .. } = command {
             changes.push(act.what.clone());

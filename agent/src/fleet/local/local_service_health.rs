@@ -207,11 +207,8 @@ impl Observer {
     }
 
     pub(crate) fn all_path_faults(&self) -> BTreeMap<String, Fault> {
-        Fault::by_service(
-            [&self.other_path_faults, &self.own_path_faults]
-                .into_iter()
-                .flat_map(|it| it.borrow().clone()),
-        )
+        let sources = [&self.other_path_faults, &self.own_path_faults];
+        Fault::by_service(sources.into_iter().flat_map(|it| it.borrow().clone()))
     }
 
     /// Returns a bounded list of data path faults for this node's status, starting with those that affect clients.
@@ -245,6 +242,7 @@ impl Observer {
         let document = state.document();
         let script_failure =
             |set: &SetName| Some((set.clone(), notify.rerun_error(document, set)?));
+        let sets = document.named_sets().chain([&SetName::DEFAULT]);
         let report = self.report.borrow();
         OwnClaims {
             id,
@@ -256,11 +254,7 @@ impl Observer {
             unserved_addresses: lease_status.unserved_addresses.clone(),
             unclaimable: report.unclaimable.clone(),
             refused: report.refused.iter().map(ToString::to_string).collect(),
-            script_failures: document
-                .named_sets()
-                .chain([&SetName::DEFAULT])
-                .filter_map(script_failure)
-                .collect(),
+            script_failures: sets.filter_map(script_failure).collect(),
             unconfirmed: notify.awaiting_first_success.clone(),
         }
     }

@@ -36,17 +36,13 @@ impl NotifyResults {
 
     /// Returns one failure for each script key in `agent.toml`.
     pub(crate) fn failures_by_script(&self) -> BTreeMap<&str, String> {
-        self.current_failures
-            .iter()
-            .map(|((key, _), reason)| (key.as_str(), reason.clone()))
-            .collect()
+        let failures = self.current_failures.iter();
+        failures.map(|((key, _), reason)| (key.as_str(), reason.clone())).collect()
     }
 
     pub(crate) fn current_or_recent_failure(&self) -> Option<String> {
-        let recent = self
-            .last_failure
-            .as_ref()
-            .filter(|(failed_at, _)| failed_at.elapsed() < MIN_REPORT_DURATION);
+        let last = self.last_failure.as_ref();
+        let recent = last.filter(|(failed_at, _)| failed_at.elapsed() < MIN_REPORT_DURATION);
         self.current_failures.values().next().or(recent.map(|(_, reason)| reason)).cloned()
     }
 }

@@ -91,10 +91,8 @@ impl FleetHandle {
         context: &CallContext,
         need: &Need,
     ) -> Result<Option<String>, CallError> {
-        Ok(self
-            .raise_cluster_version(context, need)
-            .await?
-            .map(|from| version_bump_warning(need, from, "was raised")))
+        let from = self.raise_cluster_version(context, need).await?;
+        Ok(from.map(|from| version_bump_warning(need, from, "was raised")))
     }
 
     /// On the leader: checks that a machine with feature level `level` may join. The cluster version cannot be raised

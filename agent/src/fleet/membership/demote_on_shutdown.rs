@@ -74,11 +74,8 @@ impl FleetHandle {
             notices.insert(id, Resignation { incarnation, done: false });
         });
         let mut notices = resignations.subscribe();
-        let done = timeout_at(
-            deadline,
-            notices.wait_for(|notices| notices.get(&id).is_some_and(|it| it.done)),
-        );
-        match done.await {
+        let done = notices.wait_for(|notices| notices.get(&id).is_some_and(|it| it.done));
+        match timeout_at(deadline, done).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(CallError::Unconfirmed { quorum: true }),
         }

@@ -188,11 +188,8 @@ pub(crate) fn critical_real_server_nodes(
         }
         let is_single_node = ready.windows(2).all(|pair| pair[0].node == pair[1].node);
         let has_no_checks = pools.get(&service.pool).is_some_and(|pool| pool.checks.is_empty());
-        for node in ready
-            .iter()
-            .filter(|_| is_single_node || has_no_checks)
-            .filter_map(|it| it.node.as_ref())
-        {
+        let critical = ready.iter().filter(|_| is_single_node || has_no_checks);
+        for node in critical.filter_map(|it| it.node.as_ref()) {
             nodes.entry(node.clone()).or_insert_with(|| match is_single_node {
                 true => format!("it is the last real server of service {name}"),
                 false => format!(

@@ -100,6 +100,8 @@ pub(crate) fn encode(
     compact_fitness.score.lowered = score.lowered.as_deref().map(truncate_reason);
     let [uncalled, unheard] =
         [&node.unreachable, &node.unheard].map(|ids| ids.iter().map(|id| id.0).collect());
+    let sets = node.sets.iter().map(|(set, report)| named_sets::encode(set, report, &node.fitness));
+    let senders = node.senders.as_ref().filter(|it| it.len() <= MAX_SENDERS);
     FitnessReport {
         node: id.0,
         sequence,
@@ -113,29 +115,17 @@ pub(crate) fn encode(
         commit: node.commit,
         links: Some(Links { uncalled, unheard }),
         fitness: Some(compact_fitness.into()),
-        failure: if let Programs::Fail(reason) = programs {
-            Some(truncate_reason(reason))
-        } else {
-            None
-        },
+        failure: named_sets::failure_reason(programs).map(truncate_reason),
         opinion: Some(without_reasons(real_servers)),
         groups_hash: fleet_hash(&groups.join(" ")),
         groups: groups.iter().take(MAX_GROUPS).map(flags).collect(),
         revision: node.revision,
-        sets: node
-            .sets
-            .iter()
-            .map(|(set, report)| named_sets::encode(set, report, &node.fitness))
-            .collect(),
+        sets: sets.collect(),
         part: 0,
         is_continued: false,
         is_urgent: false,
         inquiry: inquiry::encode(&node.inquiry),
-        senders: node
-            .senders
-            .as_ref()
-            .filter(|it| it.len() <= MAX_SENDERS)
-            .map(|senders| Senders { hashes: senders.iter().map(|it| it.0).collect() }),
+        senders: senders.map(|senders| Senders { hashes: senders.iter().map(|it| it.0).collect() }),
     }
 }
 
@@ -144,6 +134,7 @@ pub(crate) fn encode(
 pub(crate) fn decode(report: &FitnessReport, document: &Document, own: &Fitness) -> NodeView {
     let groups = group_names(document);
     let links = report.links.clone().unwrap_or_default();
+    let senders = report.senders.as_ref();
     let mut node = NodeView {
         ineligible: (!report.eligible).then(String::new),
         fitness: report.fitness.clone().unwrap_or_default().into(),
@@ -154,10 +145,7 @@ pub(crate) fn decode(report: &FitnessReport, document: &Document, own: &Fitness)
         revision: report.revision,
         unreachable: node_ids(&links.uncalled),
         unheard: node_ids(&links.unheard),
-        senders: report
-            .senders
-            .as_ref()
-            .map(|it| it.hashes.iter().copied().map(SenderId).collect()),
+        senders: senders.map(|it| it.hashes.iter().copied().map(SenderId).collect()),
         inquiry: decode_inquiry(report),
         ..NodeView::default()
     };

@@ -41,10 +41,8 @@ pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum
         .flat_map(|response| &response.checks)
         .flat_map(|checks| &checks.unchecked);
     let unchecked = unchecked.map(|it| {
-        (
-            it.pool.clone(),
-            (usize::try_from(it.real_servers).unwrap_or(usize::MAX), it.reason.clone()),
-        )
+        let real_servers = usize::try_from(it.real_servers).unwrap_or(usize::MAX);
+        (it.pool.clone(), (real_servers, it.reason.clone()))
     });
     let group_announcement = |vip: &Vip| {
         let routes = director_routes(state, vip, responses);
@@ -52,26 +50,19 @@ pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum
             .into_iter()
             .filter_map(|it| responses.get(&it.id)?.as_ref().ok());
         let refused = carriers.flat_map(|response| response.refused.clone()).collect();
-        (
-            vip.name.clone(),
-            Announced {
-                refused,
-                ..Announced::from_routes(routes.iter().map(|(_, it)| (it.route(), it.drained)))
-            },
-        )
+        let announced =
+            Announced::from_routes(routes.iter().map(|(_, it)| (it.route(), it.drained)));
+        (vip.name.clone(), Announced { refused, ..announced })
     };
+    let statuses = || successful_responses(responses).map(|(_, response)| response);
     Facts {
         holding,
         in_named_sets,
         unchecked: unchecked.collect(),
-        paths: path_faults_by_service(
-            successful_responses(responses).map(|(_, response)| response),
-        ),
+        paths: path_faults_by_service(statuses()),
         routed: state.document().routed().map(group_announcement).collect(),
         trials: trial_problems(state, &reports),
-        full: successful_responses(responses)
-            .flat_map(|(_, it)| it.full_services.clone())
-            .collect(),
+        full: statuses().flat_map(|it| it.full_services.clone()).collect(),
     }
 }
 
@@ -86,12 +77,8 @@ fn holder_problems(state: &State, view: &FleetView, report: &GroupReport<'_>) ->
         let failed_repeat = response.failed_set_repeats.get(view.set.as_str());
         holder.failing = set_tracking_failure(response, &view.set).or(failed_repeat).cloned();
     }
-    holder.silent = silent_groups(
-        state,
-        &view.set,
-        &report.served,
-        &response.claimed_groups.iter().cloned().collect(),
-    );
+    let claimed = response.claimed_groups.iter().cloned().collect();
+    holder.silent = silent_groups(state, &view.set, &report.served, &claimed);
     holder.unconfirmed.extend(response.unconfirmed_groups.clone());
     holder.incomplete.extend(response.unserved_addresses.clone());
     holder.refused = response.refused.iter().cloned().collect();
@@ -110,10 +97,8 @@ fn named_set_holdings(
     let holding_of = |vip: &Vip| {
         let holding = match reports.holder(vip) {
             Some(report) => Arc::clone(by_holder.entry(report.id).or_insert_with(|| {
-                let contested = groups()
-                    .filter(|it| reports.is_contested(it))
-                    .map(|it| it.name.clone())
-                    .collect();
+                let contested = groups().filter(|it| reports.is_contested(it));
+                let contested = contested.map(|it| it.name.clone()).collect();
                 Arc::new(Holding::By(Holder { contested, ..holder_problems(state, view, report) }))
             })),
             None if reports.external_priority(&vip.name).is_some() => Arc::new(Holding::Foreign),

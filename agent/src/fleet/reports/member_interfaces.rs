@@ -58,15 +58,11 @@ impl<'a> MemberInterfaces<'a> {
         let describe = |(misplaced, names): (MisplacedVip<'_>, Vec<&str>)| {
             let diagnosis = format!("lvsctl doctor {}", names[0]);
             if names.len() == directors.len() {
-                return Misplacement {
-                    line: misplaced.to_string(),
-                    command: misplaced.command().unwrap_or(diagnosis),
-                };
+                let command = misplaced.command().unwrap_or(diagnosis);
+                return Misplacement { line: misplaced.to_string(), command };
             }
-            Misplacement {
-                line: format!("on {}, {misplaced}", names.join(", ")),
-                command: diagnosis,
-            }
+            let line = format!("on {}, {misplaced}", names.join(", "));
+            Misplacement { line, command: diagnosis }
         };
         found.into_iter().map(describe).collect()
     }
@@ -90,12 +86,8 @@ impl<'a> MemberInterfaces<'a> {
     ) -> Vec<(&'a str, Finding)> {
         let mut found = Vec::new();
         for (member, interfaces) in self.iter() {
-            found.extend(
-                servers
-                    .findings(member, interfaces)
-                    .into_iter()
-                    .map(|it| (member.name.as_str(), it)),
-            );
+            let findings = servers.findings(member, interfaces);
+            found.extend(findings.into_iter().map(|it| (member.name.as_str(), it)));
         }
         found
     }

@@ -158,10 +158,9 @@ impl FleetHandle {
         // Standbys compare their health checks with the log, which may be behind the holder.
         let local_commands =
             uncommitted_entries(&responses).map(|entry| entry.command).collect::<Vec<_>>();
-        for wire in responses
-            .values_mut()
-            .flatten()
-            .flat_map(|it| it.opinion.iter_mut().chain(it.set_opinions.values_mut()))
+        let statuses = responses.values_mut().flatten();
+        for wire in
+            statuses.flat_map(|it| it.opinion.iter_mut().chain(it.set_opinions.values_mut()))
         {
             let mut health_view = HealthView::from(wire.clone());
             health_view.subtract_uncommitted_changes(&local_commands);
@@ -236,16 +235,13 @@ pub(crate) fn base_node_status(
         Some(_) if status.voters.contains(&id) => RaftRole::Witness,
         Some(_) | None => RaftRole::Learner,
     };
+    let addresses = member.iter().flat_map(|member| &member.addresses);
     v1::NodeStatus {
         id: id.0,
         name: name.to_owned(),
         roles: roles.into_iter().flatten().collect(),
         raft: raft_role.name().to_owned(),
-        addresses: member
-            .iter()
-            .flat_map(|member| &member.addresses)
-            .map(ToString::to_string)
-            .collect(),
+        addresses: addresses.map(ToString::to_string).collect(),
         ..v1::NodeStatus::default()
     }
 }

@@ -145,10 +145,8 @@ async fn maintain_status_subscriptions(fleet: &FleetHandle) {
         for member in fleet.partition_members().0 {
             let id = member.id;
             let task = previous.remove(&id).filter(|task| !task.is_finished());
-            running.insert(
-                id,
-                task.unwrap_or_else(|| tasks.spawn(receive_status_reports(fleet.clone(), member))),
-            );
+            let subscribe = || tasks.spawn(receive_status_reports(fleet.clone(), member));
+            running.insert(id, task.unwrap_or_else(subscribe));
         }
         previous.values().for_each(AbortHandle::abort);
     }

@@ -34,14 +34,11 @@ pub(crate) fn decode_inquiry(report: &FitnessReport) -> Inquiry {
         };
         Some(Question { subject, since: Mono(question.since) })
     };
+    let decode_confirmed = |it: &wire::Question| Some((NodeId(it.node), decode_question(it)?));
     Inquiry {
         addresses: inquiry.addresses.iter().filter_map(|bytes| address(bytes)).collect(),
         questions: inquiry.questions.iter().filter_map(decode_question).collect(),
-        confirmed: inquiry
-            .confirmed
-            .iter()
-            .filter_map(|it| Some((NodeId(it.node), decode_question(it)?)))
-            .collect(),
+        confirmed: inquiry.confirmed.iter().filter_map(decode_confirmed).collect(),
     }
 }
 

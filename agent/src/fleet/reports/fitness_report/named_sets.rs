@@ -27,7 +27,7 @@ fn name_hash(set: &SetName) -> u32 {
     u32::from_be_bytes([a, b, c, d])
 }
 
-fn failure_reason(programs: &Programs) -> Option<&str> {
+pub(super) fn failure_reason(programs: &Programs) -> Option<&str> {
     if let Programs::Fail(reason) = programs { Some(reason.as_str()) } else { None }
 }
 
@@ -84,16 +84,13 @@ fn decode_entry(entry: &SetFitness, default_set: &Fitness) -> SetReport {
         let reason = if own.is_empty() { shared.unwrap_or_default() } else { own };
         has_flag(flag).then(|| reason.to_owned())
     };
+    let shared_adjustment = default_set.score.lowered.as_deref();
     let tracking = wire::Fitness {
         starting: has_flag(FLAG_ITEM_PENDING),
         failing: entry.failing,
         priority: entry.priority,
         adjustment: entry.adjustment,
-        lowered: reason(
-            FLAG_ADJUSTED,
-            &entry.adjustment_reason,
-            default_set.score.lowered.as_deref(),
-        ),
+        lowered: reason(FLAG_ADJUSTED, &entry.adjustment_reason, shared_adjustment),
         ..wire::Fitness::default()
     };
     let failure = reason(FLAG_ITEM_FAILS, &entry.failure, failure_reason(&default_set.programs));
