@@ -83,12 +83,11 @@ pub(crate) fn rotation_status(state: &State, answers: &NodeResponses) -> Option<
         Some(v1::Awaited { node: name(id)?, reason })
     };
     let id = |pin| Pin::from(pin).to_string();
+    let phase = if rotation.signs { RotationPhase::Sign } else { RotationPhase::Trust };
     Some(v1::Rotation {
         from: state.authorities().current.as_ref().map_or_else(String::new, |ca| id(ca.pin)),
         to: id(rotation.next.pin),
-        step: if rotation.signs { RotationPhase::Sign } else { RotationPhase::Trust }
-            .name()
-            .to_owned(),
+        step: phase.name().to_owned(),
         waits_for: waits_for.into_iter().filter_map(to_awaited).collect(),
         without: rotation.without.iter().filter_map(|id| name(*id)).collect(),
         author: rotation.author.clone(),

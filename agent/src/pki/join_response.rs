@@ -12,12 +12,8 @@ impl Pki {
     /// Waits until this node has applied the admission of `id`, then builds the response, which includes the lease key.
     pub(crate) async fn build_join_response(&self, id: NodeId) -> Result<JoinResponse, CallError> {
         let mut state = self.fleet.raft.state.clone();
-        let applied = state
-            .wait_for(|applied| applied.state.next_id() > id)
-            .await
-            .map_err(|_| CallError::Stopping)?
-            .state
-            .clone();
+        let admitted = state.wait_for(|applied| applied.state.next_id() > id);
+        let applied = admitted.await.map_err(|_| CallError::Stopping)?.state.clone();
         let identity = &self.fleet.identity;
         let keys = self.lease_keyring.valid_keys(applied.lease_keys());
         let key = keys.into_iter().next().ok_or(CallError::NotLeader)?;
@@ -32,12 +28,9 @@ impl Pki {
         let conflicts = same_address.map(|Member { name, grpc, .. }| {
             format!("node {name} has the same address, {grpc}; if it is gone, run `lvsctl node remove {name}`")
         });
+        let pair_warning = strict_pair.then(|| format!("{warning}; {remedy}"));
         Ok(JoinResponse {
-            warnings: strict_pair
-                .then(|| format!("{warning}; {remedy}"))
-                .into_iter()
-                .chain(conflicts)
-                .collect(),
+            warnings: pair_warning.into_iter().chain(conflicts).collect(),
             fleet_id: applied.fleet_id().map(|id| id.to_string()).unwrap_or_default(),
             id: id.0,
             fleet: identity.fleet.clone(),

@@ -74,26 +74,20 @@ async fn fetch_key(pki: &Pki, wanted: KeyName) -> Result<(), String> {
     for member in others {
         let mut peer = pki.fleet.channels.peer_client(member);
         let request = Request::new(FetchLeaseKeyRequest { id: wanted.id });
-        let response = match timeout(pki.fleet.timeouts.answer, peer.fetch_lease_key(request)).await
-        {
-            Ok(Ok(response)) => response.into_inner().key,
-            Ok(Err(status)) => {
-                failure = format!("{}: {}", member.name, one_line(&status));
-                continue;
+        let reason = match timeout(pki.fleet.timeouts.answer, peer.fetch_lease_key(request)).await {
+            Ok(Ok(response)) => {
+                let key = response.into_inner().key;
+                let secret = key.and_then(|key| <[u8; 32]>::try_from(key.key).ok());
+                if let Some(secret) = secret.filter(|secret| digest(secret) == wanted.digest) {
+                    let key = LeaseKey { id: wanted.id, secret };
+                    return pki.lease_keyring.add(key).map_err(|error| chain(&error));
+                }
+                "it did not return the expected lease key".to_owned()
             }
-            Err(_) => {
-                failure = format!("{}: no response", member.name);
-                continue;
-            }
+            Ok(Err(status)) => one_line(&status),
+            Err(_) => "no response".to_owned(),
         };
-        let secret = response.and_then(|key| <[u8; 32]>::try_from(key.key).ok());
-        match secret.filter(|secret| digest(secret) == wanted.digest) {
-            Some(secret) => {
-                let key = LeaseKey { id: wanted.id, secret };
-                return pki.lease_keyring.add(key).map_err(|error| chain(&error));
-            }
-            None => failure = format!("{}: it did not return the expected lease key", member.name),
-        }
+        failure = format!("{}: {reason}", member.name);
     }
     Err(failure)
 }

@@ -49,11 +49,9 @@ async fn sync_member_key_fingerprints(fleet: &FleetHandle, credentials: &Credent
     loop {
         let state = Arc::clone(&applied.borrow_and_update().state);
         credentials.set_member_keys(state.join_tokens());
-        if applied
-            .wait_for(|next| next.state.join_tokens().keys().ne(state.join_tokens().keys()))
-            .await
-            .is_err()
-        {
+        let changed =
+            applied.wait_for(|next| next.state.join_tokens().keys().ne(state.join_tokens().keys()));
+        if changed.await.is_err() {
             return;
         }
     }
@@ -261,10 +259,8 @@ fn sign_locally(pki: &Pki, issuer: &Issuer, request: &[u8]) -> Result<Certificat
     let certificate =
         issuer.sign_node(&request, subject, Some(identity.id), pki.certificate_lifetime);
     let certificate = certificate.map_err(|error| chain(&error))?;
-    Ok(CertificateBundle {
-        certificate,
-        authority: issuer.trust_bundle(pki.fleet.applied_state().authorities()),
-    })
+    let authority = issuer.trust_bundle(pki.fleet.applied_state().authorities());
+    Ok(CertificateBundle { certificate, authority })
 }
 
 /// Requests a certificate from each director in turn. No client certificate is sent, because it may have expired. The
@@ -316,11 +312,8 @@ async fn fetch_ca_key(
     let mut failures = Vec::new();
     for director in other_directors(fleet) {
         let mut peer = fleet.channels.peer_client(&director);
-        let response = timeout(
-            fleet.timeouts.answer,
-            peer.entrust(EntrustRequest { authority: authority.clone() }),
-        )
-        .await;
+        let request = EntrustRequest { authority: authority.clone() };
+        let response = timeout(fleet.timeouts.answer, peer.entrust(request)).await;
         let failure = match response.map(|response| response.map(tonic::Response::into_inner)) {
             Ok(Ok(wire::EntrustResponse { certificate, key })) => {
                 let issuer = Issuer::from_pem(&certificate, &key).map_err(|error| chain(&error));

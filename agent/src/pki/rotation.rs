@@ -59,13 +59,8 @@ async fn drive_rotations(pki: Pki, mut applied: watch::Receiver<Applied>) {
         let responses = pki.fleet.query_members().await;
         let advance = async {
             advance_ca_rotation(&pki, &state, &responses).await?;
-            advance_lease_key_rotation(
-                &pki,
-                &state,
-                &responses,
-                step_started_at.elapsed() < UNREACHABLE_MEMBER_TIMEOUT,
-            )
-            .await
+            let wait_for_unreachable = step_started_at.elapsed() < UNREACHABLE_MEMBER_TIMEOUT;
+            advance_lease_key_rotation(&pki, &state, &responses, wait_for_unreachable).await
         };
         if let Err(error) = advance.await {
             tracing::warn!(error, "a key rotation step failed, retrying");

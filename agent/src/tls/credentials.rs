@@ -149,12 +149,9 @@ impl Credentials {
         if contents.digest() == self.loaded_tls.borrow().digest {
             return Ok(false);
         }
-        let (own, loaded) = contents.validate_and_load(
-            &self.files,
-            &self.own.name,
-            self.ca_kind,
-            &self.member_keys,
-        )?;
+        let Self { files, ca_kind, member_keys, .. } = self;
+        let (own, loaded) =
+            contents.validate_and_load(files, &self.own.name, *ca_kind, member_keys)?;
         if own.fleet != self.own.fleet {
             let (path, fleet) = (self.files.cert.clone(), self.own.fleet.clone());
             return Err(TlsError::OtherFleet { path, found: own.fleet, fleet });
@@ -278,11 +275,9 @@ impl PemContents {
         let verifier = verifier
             .build()
             .map_err(|error| unusable(format!("tls.ca contains no CA certificate: {error}")))?;
+        let verifier = MemberVerifier { inner: verifier, members: members.clone() };
         let mut server = server_config()
-            .with_client_cert_verifier(Arc::new(MemberVerifier {
-                inner: verifier,
-                members: members.clone(),
-            }))
+            .with_client_cert_verifier(Arc::new(verifier))
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(rustls_error)?;
         server.alpn_protocols = vec![ALPN.to_vec(), b"http/1.1".to_vec()];
@@ -290,12 +285,10 @@ impl PemContents {
             WebPkiServerVerifier::builder_with_provider(roots, crypto_provider())
                 .build()
                 .map_err(|error| unusable(format!("tls.ca contains no CA certificate: {error}")))?;
+        let verifier = MemberVerifier { inner, members: members.clone() };
         let mut client = client_config()
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(MemberVerifier {
-                inner,
-                members: members.clone(),
-            }))
+            .with_custom_certificate_verifier(Arc::new(verifier))
             .with_client_auth_cert(chain.clone(), key)
             .map_err(rustls_error)?;
         client.alpn_protocols = vec![ALPN.to_vec()];
@@ -340,16 +333,12 @@ fn parse_own_identity(cert: &[u8], name: &str, path: &Path) -> Result<Peer, TlsE
     let peer_error = |source| TlsError::Peer { path: path.to_owned(), source };
     let own = Peer::from_der(&pem.contents).map_err(peer_error)?;
     if own.kind != PeerKind::Node || own.name != name {
-        return Err(TlsError::OtherName {
-            path: path.to_owned(),
-            found: own,
-            name: name.to_owned(),
-        });
+        let (path, name) = (path.to_owned(), name.to_owned());
+        return Err(TlsError::OtherName { path, found: own, name });
     }
-    let has_server_name = subject_alt_names(&pem.contents)
-        .map_err(peer_error)?
-        .iter()
-        .any(|name| matches!(name, San::Dns(dns) if dns == SERVER_NAME));
+    let names = subject_alt_names(&pem.contents).map_err(peer_error)?;
+    let has_server_name =
+        names.iter().any(|name| matches!(name, San::Dns(dns) if dns == SERVER_NAME));
     match has_server_name {
         true => Ok(own),
         false => Err(TlsError::ServerName { path: path.to_owned() }),

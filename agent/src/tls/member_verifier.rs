@@ -97,11 +97,8 @@ impl ClientCertVerifier for MemberVerifier<dyn ClientCertVerifier> {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.inner.verify_client_cert(
-            leaf,
-            intermediates,
-            self.members.verification_time(leaf, now),
-        )
+        let time = self.members.verification_time(leaf, now);
+        self.inner.verify_client_cert(leaf, intermediates, time)
     }
 
     fn client_auth_mandatory(&self) -> bool {

@@ -60,10 +60,8 @@ impl Authenticator {
         let (view, peer) = (self.fleet_view(), Peer::from_der(der)?);
         let other_node = |message| PeerError { kind: PeerErrorKind::OtherNode, message }.into();
         if peer.kind != PeerKind::Node || peer.fleet != view.state.fleet() {
-            return Err(other_node(format!(
-                "{peer} of fleet `{}` answers at that address",
-                peer.fleet
-            )));
+            let message = format!("{peer} of fleet `{}` answers at that address", peer.fleet);
+            return Err(other_node(message));
         }
         let identified = view.identify_node(expected, Some(&node_certificate(&peer, der)));
         identified.map(drop).map_err(|mismatch| {
@@ -162,12 +160,9 @@ impl Service<Request<Body>> for PeerChannel {
             let failed =
                 Status::from_header_map(response.headers()).is_some_and(|it| it.code() != Code::Ok);
             if let Some(authenticator) = authenticator.filter(|_| !failed) {
-                check_responder_identity(
-                    &authenticator.fleet_view(),
-                    expected,
-                    &read_claimed_identity(response.headers()),
-                )
-                .map_err(PeerError::from)?;
+                let view = authenticator.fleet_view();
+                let claim = read_claimed_identity(response.headers());
+                check_responder_identity(&view, expected, &claim).map_err(PeerError::from)?;
             }
             Ok(response)
         })

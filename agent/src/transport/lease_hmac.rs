@@ -89,15 +89,8 @@ impl Authenticator {
     }
 
     fn sign(&self, magic: [u8; 2], body: &[u8]) -> Option<Vec<u8>> {
-        let tag = self
-            .hmacs
-            .first()?
-            .1
-            .clone()
-            .chain_update(magic)
-            .chain_update(body)
-            .finalize()
-            .into_bytes();
+        let (_, hmac) = self.hmacs.first()?;
+        let tag = hmac.clone().chain_update(magic).chain_update(body).finalize().into_bytes();
         Some([&magic, body, &tag[..AUTHENTICATOR_LEN]].concat())
     }
 

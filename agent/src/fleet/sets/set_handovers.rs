@@ -124,10 +124,8 @@ impl FleetHandle {
                     AnnounceRequest { notice: Some(notice), ..AnnounceRequest::default() };
                 let (state, voters) =
                     (self.applied_state(), self.raft.status.borrow().voters.clone());
-                for member in state
-                    .members()
-                    .filter(|it| it.id != self.identity.id && voters.contains(&it.id))
-                {
+                let others = state.members().filter(|it| it.id != self.identity.id);
+                for member in others.filter(|it| voters.contains(&it.id)) {
                     let (mut peer, request) = (self.channels.peer_client(member), request.clone());
                     let limit = self.timeouts.answer;
                     calls.spawn(async move {
