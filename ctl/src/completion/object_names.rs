@@ -99,10 +99,8 @@ pub(super) fn candidates(names: Names, line: &CommandLine) -> Vec<CompletionCand
             let describe = |it: &v1::Revision| {
                 let changes = || it.changes.join("; ");
                 let summary = if it.message.is_empty() { changes() } else { it.message.clone() };
-                candidate(
-                    &it.revision.to_string(),
-                    &format!("{} {}: {summary}", time(it.unix_ms), it.author),
-                )
+                let description = format!("{} {}: {summary}", time(it.unix_ms), it.author);
+                candidate(&it.revision.to_string(), &description)
             };
             line.fetch_revisions().iter().map(describe).collect()
         }

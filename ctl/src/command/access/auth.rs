@@ -38,21 +38,15 @@ impl Auth {
         match self {
             Self::Whoami => {
                 let identity = fetch_identity(options).await?;
-                format_output(options.format(), &identity, || {
-                    render::auth::identity_table(&identity)
-                })
-                .map(Outcome::success)
+                let table = || render::auth::identity_table(&identity);
+                format_output(options.format(), &identity, table).map(Outcome::success)
             }
             Self::CanI(CanI { list: true, .. }) => {
                 let identity = fetch_identity(options).await?;
-                let access_list: Vec<CommandAccess> = ALL_COMMANDS
-                    .iter()
-                    .map(|verb| verb.check_access(&identity.permissions))
-                    .collect();
-                format_output(options.format(), &access_list, || {
-                    render::auth::access_table(&access_list)
-                })
-                .map(Outcome::success)
+                let check = |verb: &CommandRpcs| verb.check_access(&identity.permissions);
+                let access_list: Vec<CommandAccess> = ALL_COMMANDS.iter().map(check).collect();
+                let table = || render::auth::access_table(&access_list);
+                format_output(options.format(), &access_list, table).map(Outcome::success)
             }
             Self::CanI(CanI { verb, list: false }) => {
                 let words = verb.join(" ");

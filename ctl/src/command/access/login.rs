@@ -60,8 +60,8 @@ impl Login {
         }
         let contexts = context::user_contexts()?;
         let existing = ConfigFile::read(&contexts.config_path(&name))?;
-        if let Some(existing) =
-            existing.as_ref().filter(|existing| existing.operator != file.operator)
+        if let Some(existing) = &existing
+            && existing.operator != file.operator
         {
             let (old_operator, new_operator) = (&existing.operator, &file.operator);
             let reason = format!(
@@ -79,16 +79,10 @@ impl Login {
         }
         contexts.save(&name, &file)?;
         contexts.set_current(&name)?;
-        let json = Json {
-            name: &name,
-            operator: &file.operator,
-            role: &file.role,
-            until: &file.cert_expires_at,
-        };
-        let text = format_output(options.format(), &json, || {
-            let ConfigFile { operator, role, cert_expires_at, .. } = &file;
-            format!("logged in to {name} as {operator} ({role}), valid until {cert_expires_at}\n")
-        })?;
+        let ConfigFile { operator, role, cert_expires_at: until, .. } = &file;
+        let json = Json { name: &name, operator, role, until };
+        let table = || format!("logged in to {name} as {operator} ({role}), valid until {until}\n");
+        let text = format_output(options.format(), &json, table)?;
         let mut outcome = Outcome::success(text);
         if self.file.as_os_str() != "-" {
             outcome.stderr =

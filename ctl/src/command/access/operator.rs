@@ -115,13 +115,11 @@ async fn create_operator(
     let to_stdout = !as_pem && file == Path::new("-");
     let display_path = file.display().to_string();
     if !to_stdout && file.exists() {
-        return Err(Failure::failed(format!("{display_path} already exists")).with_hint(
-            if as_pem {
-                "choose a directory that does not exist yet"
-            } else {
-                "choose another file with -f"
-            },
-        ));
+        let hint = match as_pem {
+            true => "choose a directory that does not exist yet",
+            false => "choose another file with -f",
+        };
+        return Err(Failure::failed(format!("{display_path} already exists")).with_hint(hint));
     }
     let (key, csr) = generate_key()?;
     let request = v1::CreateOperatorRequest {
@@ -151,10 +149,8 @@ async fn create_operator(
         false => write_private(&file, login.to_yaml().as_bytes()),
     };
     written.map_err(|error| {
-        Failure::failed(format!("cannot write {display_path}: {error}")).with_hint(format!(
-            "revoke the certificate with `lvsctl operator revoke {}`",
-            operator.id
-        ))
+        let hint = format!("revoke the certificate with `lvsctl operator revoke {}`", operator.id);
+        Failure::failed(format!("cannot write {display_path}: {error}")).with_hint(hint)
     })?;
     let json = Json { operator: &operator, file: &display_path };
     format_output(format, &json, || {
@@ -176,9 +172,8 @@ async fn create_operator(
 async fn list_operators(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let request = v1::ListOperatorsRequest {};
     let response = client.call(request, ControlClient::list_operators).await?;
-    let text = format_output(format, &response.operators, || {
-        render::operator_certificates::render_table(&response.operators)
-    })?;
+    let table = || render::operator_certificates::render_table(&response.operators);
+    let text = format_output(format, &response.operators, table)?;
     Ok(Outcome::success(text).with_stale_warning(response.stale))
 }
 

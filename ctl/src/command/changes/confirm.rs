@@ -28,13 +28,11 @@ pub(crate) struct Confirm {
 impl Confirm {
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let revision = self.revision.unwrap_or(0);
-        let (unverified_author, id) = (local_author(), new_request_id());
-        let request_id = id.clone();
+        let (unverified_author, request_id) = (local_author(), new_request_id());
+        let retry = Retry::for_request_id(&request_id);
         let request = v1::ConfirmRequest { revision, unverified_author, request_id };
-        let response = options
-            .client()?
-            .call_mutating(Retry::for_request_id(&id), request, ControlClient::confirm)
-            .await?;
+        let response =
+            options.client()?.call_mutating(retry, request, ControlClient::confirm).await?;
         let revision = response.revision;
         let json = Json { revision };
         let table = || format!("revision {revision} confirmed\n");

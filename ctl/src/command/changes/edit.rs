@@ -57,10 +57,7 @@ impl Edit {
             expected_revision: Some(revision),
             change_options: self.change_options,
         };
-        match change.submit(&client, options).await {
-            Ok(outcome) => Ok(outcome),
-            Err(failure) => Err(keep_edited_file(path, failure)),
-        }
+        change.submit(&client, options).await.map_err(|failure| keep_edited_file(path, failure))
     }
 }
 

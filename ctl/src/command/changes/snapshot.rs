@@ -111,11 +111,9 @@ async fn save_snapshot(
 
 /// Replaces the general advice for a lost quorum, because a backup is no reason to remove a node.
 fn unconfirmed_snapshot() -> Failure {
-    Failure::new(
-        Exit::NoQuorum,
-        "no quorum can confirm that this agent has the newest state; nothing was saved",
-    )
-    .with_hint("add --stale to save the state that this agent has")
+    let message = "no quorum can confirm that this agent has the newest state; nothing was saved";
+    Failure::new(Exit::NoQuorum, message)
+        .with_hint("add --stale to save the state that this agent has")
 }
 
 /// Verifies a snapshot file and prints a summary, without contacting an agent.
@@ -166,10 +164,8 @@ async fn restore_snapshot(
     let name = args.file.display().to_string();
     let saved_revision = backup.state.revision();
     if saved_revision == 0 {
-        let text = format!(
-            "{name} contains no document: none was ever applied to fleet `{}`",
-            backup.state.fleet()
-        );
+        let fleet = backup.state.fleet();
+        let text = format!("{name} contains no document: none was ever applied to fleet `{fleet}`");
         return Err(Failure::failed(text));
     }
     let current = call_get_fresh(client).await?;
@@ -197,13 +193,13 @@ async fn restore_snapshot(
     let is_empty_fleet = current.revision == 0;
     let notes = interventions.notes(is_empty_fleet);
     preview.warnings.extend(notes.iter().cloned());
+    let format_result = |response: &v1::ApplyResponse, mode: RunMode| {
+        let json = submit_revision::result_json(response, mode);
+        format_output(format, &json, || submit_revision::render_result(response, mode))
+    };
     if preview.unchanged || args.dry_run {
         let pending = !preview.unchanged;
-        let text = format_output(
-            format,
-            &submit_revision::result_json(&preview, RunMode::DryRun),
-            || submit_revision::render_result(&preview, RunMode::DryRun),
-        )?;
+        let text = format_result(&preview, RunMode::DryRun)?;
         // The result of an unchanged document shows no warnings.
         let unshown = if pending { &[][..] } else { &notes };
         return Ok(Outcome::success(text)
@@ -226,11 +222,7 @@ async fn restore_snapshot(
     }
     let mut response = client.apply(v1::ApplyRequest { dry_run: false, ..request }).await?;
     response.warnings.extend(notes);
-    let text =
-        format_output(format, &submit_revision::result_json(&response, RunMode::Commit), || {
-            submit_revision::render_result(&response, RunMode::Commit)
-        })?;
-    Ok(Outcome::success(text))
+    format_result(&response, RunMode::Commit).map(Outcome::success)
 }
 
 #[cfg(test)]

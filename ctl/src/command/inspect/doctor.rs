@@ -50,18 +50,16 @@ impl Doctor {
             true => vec![self.diagnose_local_machine()?],
             false => self.diagnose_nodes(&options.client()?).await?,
         };
-        let text = format_output(options.format(), &PerNode::from_iter(&reports), || {
-            render::render_findings(&reports)
-        })?;
+        let table = || render::render_findings(&reports);
+        let text = format_output(options.format(), &PerNode::from_iter(&reports), table)?;
         let healthy = reports.iter().all(|report| report.findings.is_empty());
         Ok(Outcome::success(text).with_exit_code_if(!healthy, Exit::Degraded))
     }
 
     /// Runs `lvs-agent doctor`, because the agent binary has the code to inspect the kernel.
     fn diagnose_local_machine(&self) -> Result<v1::ExamineResponse, Failure> {
-        let sibling_path = std::env::current_exe()
-            .ok()
-            .map(|lvsctl_path| lvsctl_path.with_file_name(AGENT_BINARY));
+        let lvsctl_path = std::env::current_exe().ok();
+        let sibling_path = lvsctl_path.map(|path| path.with_file_name(AGENT_BINARY));
         let program =
             sibling_path.filter(|program| program.exists()).unwrap_or_else(|| AGENT_BINARY.into());
         let mut command = Command::new(&program);
@@ -124,11 +122,8 @@ pub(crate) async fn diagnose_node(
             "its agent {}, but its gRPC port is unreachable from {via_node}",
             node.sign_of_life
         );
-        return single_finding(Finding::fault(
-            Check::Port,
-            problem,
-            "open the gRPC and lease ports between all voters, in both directions",
-        ));
+        let remedy = "open the gRPC and lease ports between all voters, in both directions";
+        return single_finding(Finding::fault(Check::Port, problem, remedy));
     }
     if !node.reachable {
         return unreachable_report(format!("its agent is unreachable from {via_node}"));

@@ -34,14 +34,10 @@ impl Probe {
         let response = client.call(request, ControlClient::probe_service).await?;
         let mut stderr: String =
             response.errors.iter().map(|error| format!("error: {error}\n")).collect();
+        let mut hops = response.paths.iter().flat_map(|it| &it.hops);
         if response.paths.is_empty() {
             stderr += &format!("no director forwards there; see `lvsctl explain {service}`\n");
-        } else if response
-            .paths
-            .iter()
-            .flat_map(|it| &it.hops)
-            .all(|hop| hop.outcome() == Some(HopResult::Unknown))
-        {
+        } else if hops.all(|hop| hop.outcome() == Some(HopResult::Unknown)) {
             stderr +=
                 "nothing could be tested: a probe needs a single TCP port and a second machine\n";
         }

@@ -142,10 +142,8 @@ impl WatchPrinter {
             && !self.notice.is_stale
             && let Some(text) = &self.last_text
         {
-            write_stdout_with_prefix(
-                CLEAR_SCREEN,
-                &format!("STALE: this is the last data received\n\n{text}"),
-            )?;
+            let stale_text = format!("STALE: this is the last data received\n\n{text}");
+            write_stdout_with_prefix(CLEAR_SCREEN, &stale_text)?;
         }
         self.notice.mark_stale(reason);
         Ok(())

@@ -145,11 +145,9 @@ fn check_preferred_director(document: &Document, node: &str) -> Result<(), Failu
     if preferred.is_empty() || preferred.contains(&node) || is_listed {
         return Ok(());
     }
-    Err(Failure::new(
-        Exit::NotFound,
-        format!("`{node}` is not a preferred director of any VIP group"),
-    )
-    .with_hint(format!("--node must be in `vips[].preference`: one of {}", preferred.join(", "))))
+    let message = format!("`{node}` is not a preferred director of any VIP group");
+    let hint = format!("--node must be in `vips[].preference`: one of {}", preferred.join(", "));
+    Err(Failure::new(Exit::NotFound, message).with_hint(hint))
 }
 
 #[cfg(test)]

@@ -185,13 +185,9 @@ fn import_keepalived(format: Format, import: &Keepalived) -> Result<Outcome, Fai
         }
         return render_import(format, imported, &import.import_options);
     };
-    let mut outputs = vec![
-        (
-            PathBuf::from(format!("{}.yaml", names.fleet)),
-            to_yaml(&Tree(&document::encode(&imported.document)))?,
-        ),
-        ("report.txt".into(), imported.report.text()),
-    ];
+    let yaml = to_yaml(&Tree(&document::encode(&imported.document)))?;
+    let yaml_path = PathBuf::from(format!("{}.yaml", names.fleet));
+    let mut outputs = vec![(yaml_path, yaml), ("report.txt".into(), imported.report.text())];
     for (name, file) in &imported.agents {
         let text = file.text().map_err(|error| Failure::failed(error.to_string()))?;
         outputs.push((PathBuf::from(name).join("agent.toml"), text));

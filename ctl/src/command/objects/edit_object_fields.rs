@@ -119,13 +119,8 @@ impl Settings {
             self.settings.iter().map(|setting| setting.argument.as_str()).collect();
         let change =
             |document: &Document, version| set_fleet_fields(document, version, &self.settings);
-        submit_edit(
-            options,
-            self.change_options,
-            &format!("set {} of the fleet", arguments.join(" ")),
-            change,
-        )
-        .await
+        let description = format!("set {} of the fleet", arguments.join(" "));
+        submit_edit(options, self.change_options, &description, change).await
     }
 }
 

@@ -160,9 +160,8 @@ impl Realserver {
             }
             Self::Remove(Remove { selector, change_options }) => {
                 let description = format!("remove {}", selector.which);
-                selector
-                    .submit_change(options, change_options, &description, RealServerChange::Remove)
-                    .await
+                let change = RealServerChange::Remove;
+                selector.submit_change(options, change_options, &description, change).await
             }
         }
     }
@@ -297,14 +296,12 @@ impl RealServerSelector {
             return Ok(document);
         }
         let target = &self.which;
-        let failure = Failure::new(
-            Exit::NotFound,
-            match &self.pool {
-                None => format!("no pool lists {target}"),
-                Some(pool) if document.pool(pool).is_none() => format!("pool `{pool}` not found"),
-                Some(pool) => format!("pool `{pool}` does not list {target}"),
-            },
-        );
+        let message = match &self.pool {
+            None => format!("no pool lists {target}"),
+            Some(pool) if document.pool(pool).is_none() => format!("pool `{pool}` not found"),
+            Some(pool) => format!("pool `{pool}` does not list {target}"),
+        };
+        let failure = Failure::new(Exit::NotFound, message);
         Err(match discovered.as_slice() {
             [] => failure.with_hint("`lvsctl status` shows the real servers"),
             names => failure.with_hint(format!(

@@ -94,12 +94,8 @@ impl Vip {
                     ((Coexist::Yield, priority), format!("{YIELD_MESSAGE}{group}"));
                 let response =
                     submit_coexistence(&client, &desired, &group, settings, message).await?;
-                format_result(
-                    format,
-                    &response,
-                    find_vrrp_group(&desired.document, &group)?,
-                    settings,
-                )
+                let vip = find_vrrp_group(&desired.document, &group)?;
+                format_result(format, &response, vip, settings)
             }
         }
     }

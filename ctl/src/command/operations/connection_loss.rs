@@ -40,10 +40,9 @@ pub(super) async fn warnings(
     let fetch = async |node: &str| fetch_connections(client, node.to_owned(), None).await.ok();
     let tables = join(fetch(holder), join_all(successors.iter().copied().map(&fetch)));
     let too_large = || {
-        vec![
-            "the connection tables are too large to tell whether a move breaks connections"
-                .to_owned(),
-        ]
+        let warning =
+            "the connection tables are too large to tell whether a move breaks connections";
+        vec![warning.to_owned()]
     };
     let (own, others) = match timeout(BUDGET, tables).await {
         Ok((Some(own), others)) => (own, Vec::from_iter(others.into_iter().flatten())),

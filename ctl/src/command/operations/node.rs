@@ -89,10 +89,8 @@ impl Node {
 
 async fn list_nodes(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let status = client.fetch_status().await?;
-    format_output(format, &status.nodes, || {
-        render::node::render_table(&status.nodes, format.is_wide())
-    })
-    .map(Outcome::success)
+    let table = || render::node::render_table(&status.nodes, format.is_wide());
+    format_output(format, &status.nodes, table).map(Outcome::success)
 }
 
 async fn describe_node(client: &Client, format: Format, name: &str) -> Result<Outcome, Failure> {
@@ -144,10 +142,8 @@ fn harm_of_declaring_down(status: &v1::StatusResponse, name: &str) -> (String, V
     if voters.count() > 2 {
         let risk =
             format!("if {name} returns while the fleet has no quorum, it may be unable to serve");
-        return (
-            format!("{name} would lose its vote until it has returned and caught up"),
-            vec![risk],
-        );
+        let harm = format!("{name} would lose its vote until it has returned and caught up");
+        return (harm, vec![risk]);
     }
     let details = vec![
         format!("that is safe only if {name} is powered off, or its agent is stopped"),
@@ -202,10 +198,9 @@ async fn remove_node(
         if status.adaptive_policy == "strict" && !suffices_for_strict(others.count(), directors) {
             details.push("too few nodes would remain for `strict` to survive a failure".to_owned());
         }
-        consent::require(
-            &format!("this would permanently remove node `{name}` from fleet `{}`", status.fleet),
-            &details,
-        )?;
+        let harm =
+            format!("this would permanently remove node `{name}` from fleet `{}`", status.fleet);
+        consent::require(&harm, &details)?;
     }
     let request = v1::RemoveNodeRequest { name: name.clone() };
     let response = client

@@ -67,17 +67,15 @@ async fn collect_bundle(
     let mut status = client.fetch_status().await?;
     super::redact_fields::redact_status(&mut status);
     let mut collected = BundleContents::default();
-    collected
-        .files
-        .push(BundleFile::new("status.txt", render::status::render_status(&status, true)));
-    collected.files.push(BundleFile::new("status.json", to_json(&status)?));
+    collected.add_file("status.txt", render::status::render_status(&status, true));
+    collected.add_file("status.json", to_json(&status)?);
     let desired = collect::collect_document_and_history(client, &mut collected).await;
     let revision = desired.as_ref().map_or(0, |desired| desired.revision);
     let document = desired.and_then(|desired| Document::try_from(desired.document?).ok());
     let mut document = document.as_ref().map_or(Value::Null, document::encode);
     let secrets = Redactor::extract_secrets(&mut document);
     let text = format!("# revision {revision}\n{}", to_yaml(&Tree(&document))?);
-    collected.files.push(BundleFile::new("document.yaml", text));
+    collected.add_file("document.yaml", text);
     collect::collect_fleet_diagnostics(client, &mut collected).await;
     collect::collect_all_nodes(client, &status, &mut collected).await;
 

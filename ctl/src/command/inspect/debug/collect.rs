@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::error::Failure;
 use crate::render;
 use crate::render::colour::Painter;
-use lvsmesh_interop::ipvsadm::listing::View;
+use lvsmesh_interop::ipvsadm::listing::{View, listing};
 
 const MAX_CONCURRENT_NODE_QUERIES: usize = 8;
 
@@ -32,7 +32,7 @@ impl BundleContents {
             .ok()
     }
 
-    fn add_file(&mut self, name: impl Into<String>, text: impl Into<String>) {
+    pub(super) fn add_file(&mut self, name: impl Into<String>, text: impl Into<String>) {
         self.files.push(BundleFile::new(name, text));
     }
 }
@@ -47,19 +47,15 @@ pub(super) async fn collect_document_and_history(
     let history = client.call(v1::HistoryRequest { limit: 0 }, ControlClient::history);
     let mut history = collected.ok_or_record("the history", history.await).unwrap_or_default();
     redact_fields::redact_history(&mut history);
-    collected.add_file(
-        "history.txt",
-        render::history::render_history(&history.revisions, &history.acts, 0),
-    );
+    let text = render::history::render_history(&history.revisions, &history.acts, 0);
+    collected.add_file("history.txt", text);
     get
 }
 
 /// Collects the events, certificates and pending kernel changes.
 pub(super) async fn collect_fleet_diagnostics(client: &Client, collected: &mut BundleContents) {
-    let events = client.call(
-        v1::ListEventsRequest { limit: 0, include_uncommitted: true },
-        ControlClient::list_events,
-    );
+    let request = v1::ListEventsRequest { limit: 0, include_uncommitted: true };
+    let events = client.call(request, ControlClient::list_events);
     if let Some(mut response) = collected.ok_or_record("the events", events.await) {
         response.events.iter_mut().for_each(redact_fields::redact_event);
         collected.add_file("events.txt", render::events::render_events(&response.events, true));
@@ -72,10 +68,9 @@ pub(super) async fn collect_fleet_diagnostics(client: &Client, collected: &mut B
     let plan = client.call(v1::PlanRequest::default(), ControlClient::plan);
     if let Some(response) = collected.ok_or_record("pending kernel changes", plan.await) {
         let in_sync_text = format!("in sync with revision {}", response.revision);
-        collected.add_file(
-            "kernels.txt",
-            render::plan::render_node_operations(&response.nodes, &in_sync_text, Painter(false)),
-        );
+        let text =
+            render::plan::render_node_operations(&response.nodes, &in_sync_text, Painter(false));
+        collected.add_file("kernels.txt", text);
     }
 }
 
@@ -102,16 +97,14 @@ async fn collect_node(client: &Client, node: &v1::NodeStatus, via_node: &str) ->
     let doctor = diagnose_node(client, node, via_node).await;
     collected.add_file(format!("{folder}/doctor.txt"), render::doctor::render_findings(&[doctor]));
     if !node.reachable {
-        collected
-            .collection_errors
-            .push(format!("{name}: its agent is unreachable from {via_node}"));
+        let error = format!("{name}: its agent is unreachable from {via_node}");
+        collected.collection_errors.push(error);
         return collected;
     }
     let request = v1::DescribeRequest { node: name.clone() };
-    let described = client.call(request, ControlClient::describe);
-    if let Some(response) =
-        collected.ok_or_record(&format!("log and metrics of {name}"), described.await)
-    {
+    let described = client.call(request, ControlClient::describe).await;
+    let item = format!("log and metrics of {name}");
+    if let Some(response) = collected.ok_or_record(&item, described) {
         let uptime_s = response.running_ms / 1000;
         let about = format!("lvs-agent {}, running for {uptime_s} s\n", response.version);
         collected.add_file(format!("{folder}/agent.txt"), about);
@@ -119,14 +112,9 @@ async fn collect_node(client: &Client, node: &v1::NodeStatus, via_node: &str) ->
         collected.add_file(format!("{folder}/metrics.txt"), response.metrics);
     }
     if node.is_director() {
-        let table = client.fetch_ipvs_table(name.clone());
-        if let Some(response) =
-            collected.ok_or_record(&format!("the IPVS table of {name}"), table.await)
-        {
-            collected.add_file(
-                format!("{folder}/ipvs.txt"),
-                lvsmesh_interop::ipvsadm::listing::listing(&response, View::Wide),
-            );
+        let table = client.fetch_ipvs_table(name.clone()).await;
+        if let Some(table) = collected.ok_or_record(&format!("the IPVS table of {name}"), table) {
+            collected.add_file(format!("{folder}/ipvs.txt"), listing(&table, View::Wide));
         }
     }
     collected

@@ -21,11 +21,9 @@ fn redact_if_set(text: &mut String) {
 /// line of the summary.
 pub(super) fn redact_status(status: &mut StatusResponse) {
     let drains = status.drains.iter_mut().map(|it| &mut it.message);
+    let overrides = status.overrides.iter_mut().map(|it| &mut it.message);
     let mut messages = BTreeSet::new();
-    for message in drains
-        .chain(status.overrides.iter_mut().map(|it| &mut it.message))
-        .filter(|it| !it.is_empty())
-    {
+    for message in drains.chain(overrides).filter(|it| !it.is_empty()) {
         messages.insert(format!(": {}", std::mem::replace(message, REDACTED.to_owned())));
     }
     if let Some(summary) = &mut status.summary {

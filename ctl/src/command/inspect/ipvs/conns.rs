@@ -50,21 +50,15 @@ impl Conns {
             let response = fetch(self.node_selection.node.clone()).await?;
             let warning =
                 other_sets_warning(&self.node_selection.node, &response.node, &response.other_sets);
-            return format_output(format, &response, || {
-                render::connections(&response.connections, self.persistent_conn)
-            })
-            .map(|text| {
-                report_incomplete(Outcome::success(text).with_warnings(&warning), [&response])
-            });
+            let table = || render::connections(&response.connections, self.persistent_conn);
+            let outcome = Outcome::success(format_output(format, &response, table)?);
+            return Ok(report_incomplete(outcome.with_warnings(&warning), [&response]));
         }
         let (responses, unreachable) = query_all_directors(&client, fetch).await?;
         let nodes = PerNode::from_iter(&responses);
-        let text = format_output(format, &nodes, || {
-            render::connections(
-                responses.iter().flat_map(|response| &response.connections),
-                self.persistent_conn,
-            )
-        })?;
+        let connections = responses.iter().flat_map(|response| &response.connections);
+        let table = || render::connections(connections, self.persistent_conn);
+        let text = format_output(format, &nodes, table)?;
         Ok(report_incomplete(unreachable.into_output(text, &[]), &responses))
     }
 }

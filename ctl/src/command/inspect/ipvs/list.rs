@@ -101,10 +101,9 @@ async fn show_table(
     if !selection.all {
         let response = client.fetch_ipvs_table(selection.node.clone()).await?;
         let warning = other_sets_warning(&selection.node, &response.node, &response.other_sets);
-        return format_output(format, &render::in_order(&response), || {
-            render::listing(&response, view)
-        })
-        .map(|text| Outcome::success(text).with_warnings(&warning));
+        let table = || render::listing(&response, view);
+        let text = format_output(format, &render::in_order(&response), table)?;
+        return Ok(Outcome::success(text).with_warnings(&warning));
     }
     let (tables, unreachable) =
         query_all_directors(&client, async |node| client.fetch_ipvs_table(node).await).await?;

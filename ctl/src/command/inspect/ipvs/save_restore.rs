@@ -75,23 +75,16 @@ impl Save {
         let format_note = |reason: &String| {
             format!("note: `ipvsadm -R` would fail at {reason}; `lvsctl ipvs restore` accepts it\n")
         };
-        let outcome = Outcome {
-            stderr: refused.iter().map(format_note).collect(),
-            ..Outcome::success(format_output(options.format(), &json, || lines.clone())?)
-        }
-        .with_warnings(&other_sets_warning(
-            &self.node,
-            &response.node,
-            &response.other_sets,
-        ));
+        let stderr = refused.iter().map(format_note).collect();
+        let text = format_output(options.format(), &json, || lines.clone())?;
+        let warning = other_sets_warning(&self.node, &response.node, &response.other_sets);
+        let outcome = Outcome { stderr, ..Outcome::success(text) }.with_warnings(&warning);
         if unsaved.is_empty() {
             return Ok(outcome);
         }
-        let failure = Failure::failed(
-            "these real servers cannot be expressed as ipvsadm options, and were not saved",
-        )
-        .with_details(unsaved);
-        Ok(outcome.with_failure(&failure))
+        let message =
+            "these real servers cannot be expressed as ipvsadm options, and were not saved";
+        Ok(outcome.with_failure(&Failure::failed(message).with_details(unsaved)))
     }
 }
 
@@ -100,28 +93,17 @@ impl Restore {
         let services = read_saved_table(&self.file)?;
         let dry_run = self.dry_run;
         let request = v1::RestoreIpvsRequest { node: self.node, services, dry_run };
-        let response = options
-            .client()?
-            .call_mutating(
-                Retry::Never.unless_dry_run(dry_run),
-                request,
-                ControlClient::restore_ipvs,
-            )
-            .await?;
+        let retry = Retry::Never.unless_dry_run(dry_run);
+        let response =
+            options.client()?.call_mutating(retry, request, ControlClient::restore_ipvs).await?;
         let text = format_output(options.format(), &response, || {
             let prefix = if dry_run { "would " } else { "" };
-            let lines: String = response
-                .operations
-                .iter()
-                .map(|operation| format!("{prefix}{operation}\n"))
-                .collect();
-            let count = response.operations.len();
+            let v1::RestoreIpvsResponse { node, operations, standing, .. } = &response;
+            let lines: String =
+                operations.iter().map(|operation| format!("{prefix}{operation}\n")).collect();
+            let count = operations.len();
             let outcome = if dry_run { "would be added" } else { "added" };
-            lines
-                + &format!(
-                    "node `{}`: {count} {outcome}, {} already present\n",
-                    response.node, response.standing
-                )
+            format!("{lines}node `{node}`: {count} {outcome}, {standing} already present\n")
         })?;
         let pending = dry_run && !response.operations.is_empty();
         let outcome = Outcome::success(text).with_exit_code_if(pending, Exit::ChangesPending);

@@ -95,15 +95,10 @@ impl Take<'_> {
         let Self { client, group, priority, .. } = *self;
         let vip = find_vrrp_group(&desired.document, group)?;
         let settings = (Coexist::Contest, priority);
-        let response = submit_coexistence(
-            client,
-            desired,
-            group,
-            settings,
-            format!("lvsctl vip take {group}"),
-        )
-        .await
-        .map_err(|failure| self.mention_ended_trial(failure))?;
+        let message = format!("lvsctl vip take {group}");
+        let response = submit_coexistence(client, desired, group, settings, message)
+            .await
+            .map_err(|failure| self.mention_ended_trial(failure))?;
         let still_contesting = |failure: Failure| {
             failure.with_hint(format!(
             "revision {} is in force, but the fleet may not have the VIPs; check `lvsctl vip status` before you stop \

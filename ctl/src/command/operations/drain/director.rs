@@ -126,13 +126,9 @@ async fn wait_until_idle(
         };
         let Some(reason) = reason else { return Ok(()) };
         if started_at.elapsed() >= timeout {
-            let failure = Failure::new(
-                Exit::TimedOut,
-                format!("{name} is not idle after {}: {reason}", text::duration(timeout)),
-            );
-            return Err(
-                failure.with_hint("it stays drained; run the command again to keep waiting")
-            );
+            let message = format!("{name} is not idle after {}: {reason}", text::duration(timeout));
+            let hint = "it stays drained; run the command again to keep waiting";
+            return Err(Failure::new(Exit::TimedOut, message).with_hint(hint));
         }
         if reason != last_printed {
             print_stderr(&format!("waiting: {reason}"));
@@ -165,10 +161,8 @@ fn drain_incomplete_reason(status: &v1::StatusResponse, name: &str) -> Option<St
             return Some(format!("its route to {group} is {}{reason}", route.state));
         }
         if !route.packets_unknown.is_empty() {
-            return Some(format!(
-                "cannot count its packets for {group}: {}",
-                route.packets_unknown
-            ));
+            let cause = &route.packets_unknown;
+            return Some(format!("cannot count its packets for {group}: {cause}"));
         }
         if route.packets_per_second > 0 {
             return Some(format!("it still gets packets for {group}"));

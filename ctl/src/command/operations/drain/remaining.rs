@@ -92,10 +92,8 @@ impl Remaining {
             }
         }
         let (connections, flows) = if is_udp { (0, open) } else { (open, 0) };
-        self.add_usage(
-            (name.clone(), table.node.clone()),
-            Usage { connections, flows, persistent_clients },
-        );
+        let usage = Usage { connections, flows, persistent_clients };
+        self.add_usage((name.clone(), table.node.clone()), usage);
     }
 
     fn add_usage(&mut self, service_and_director: (String, String), more: Usage) {

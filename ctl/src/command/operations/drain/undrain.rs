@@ -81,15 +81,8 @@ impl Undrain {
             Some(waiter) => waiter.undrain_when_healthy(&client, &request).await?,
             None => call_drain(&client, request).await?,
         };
-        let v1::DrainResponse {
-            real_servers: undrained,
-            mut warnings,
-            changed,
-            director,
-            faults,
-            idle,
-            ..
-        } = response;
+        let v1::DrainResponse { mut warnings, changed, director, faults, idle, .. } = response;
+        let undrained = response.real_servers;
         if let Some(named) = director.filter(|director| director.drained) {
             if !named.in_pool && filter.service.is_empty() && !for_reboot {
                 return undrain_director(&client, &target).await;
@@ -119,11 +112,8 @@ impl Undrain {
             [] => format!("nothing changed: {target} is not drained as a real server{service}\n"),
             undrained => describe_undrained(undrained, &not_serving, &service),
         };
-        let text = format_output(
-            format,
-            &Json { real_servers: &undrained, changed, not_serving: &not_serving },
-            table,
-        )?;
+        let json = Json { real_servers: &undrained, changed, not_serving: &not_serving };
+        let text = format_output(format, &json, table)?;
         Ok(Outcome::success(text).with_warnings(&warnings))
     }
 }

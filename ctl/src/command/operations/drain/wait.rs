@@ -78,13 +78,10 @@ pub(super) async fn wait_until_unscheduled(
         match (count.map(|it| it.is_scheduled), remaining.is_zero()) {
             (Some(false), _) | (None, true) => return Ok(remaining),
             (Some(true), true) => {
-                return Err(Failure::new(
-                    Exit::TimedOut,
-                    "a director still gives the real server new connections",
-                )
-                .with_hint(
-                    "it stays drained; `lvsctl explain SERVICE` shows each director's weight",
-                ));
+                let message = "a director still gives the real server new connections";
+                let hint =
+                    "it stays drained; `lvsctl explain SERVICE` shows each director's weight";
+                return Err(Failure::new(Exit::TimedOut, message).with_hint(hint));
             }
             (Some(true) | None, false) => {}
         }

@@ -86,12 +86,8 @@ impl RolloutProgress {
                 continue;
             }
             let cause = vip.reasons.first().map(|it| format!(": {}", it.message));
-            let text = format!(
-                "VIP group {} does not serve {}{}",
-                vip.name,
-                added.join(", "),
-                cause.unwrap_or_default()
-            );
+            let (added, cause) = (added.join(", "), cause.unwrap_or_default());
+            let text = format!("VIP group {} does not serve {added}{cause}", vip.name);
             self.push(text, Some(Outlook::AddressUnserved));
         }
     }

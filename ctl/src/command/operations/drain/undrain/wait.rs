@@ -108,10 +108,8 @@ impl Waiter {
                 Err(failure) => return Err(failure),
             };
             if self.started_at.elapsed() >= self.timeout {
-                let message = format!(
-                    "{target} is not ready after {}: {reason}",
-                    text::duration(self.timeout)
-                );
+                let timeout = text::duration(self.timeout);
+                let message = format!("{target} is not ready after {timeout}: {reason}");
                 return Err(Failure::new(Exit::TimedOut, message).with_hint(hint));
             }
             if reason != last_reason {
