@@ -75,11 +75,9 @@ fn format_optional_columns<const N: usize>(
 fn format_rows(headings: &[(&str, Align)], rows: &[impl AsRef<[String]>]) -> String {
     let mut lines: Vec<Vec<String>> =
         vec![headings.iter().map(|(heading, _)| (*heading).to_owned()).collect()];
-    lines.extend(
-        rows.iter().map(|row| {
-            row.as_ref().iter().map(|cell| escape_to_one_line(cell)).collect::<Vec<_>>()
-        }),
-    );
+    for row in rows {
+        lines.push(row.as_ref().iter().map(|cell| escape_to_one_line(cell)).collect());
+    }
     let mut widths = vec![0_usize; headings.len()];
     for cells in &lines {
         for (width, cell) in widths.iter_mut().zip(cells) {

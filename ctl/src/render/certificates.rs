@@ -79,17 +79,13 @@ fn ca_table(nodes: &[NodeCertificate]) -> String {
         let is_trusted_by_all = trusted_by.len() == responding_count;
         let keys = nodes.iter().filter(|node| node.keys.contains(&authority.id));
         let keys: Vec<_> = keys.map(|node| node.node.as_str()).collect();
-        [
-            short_id(&authority.id).to_owned(),
-            authority.name.clone(),
-            time(authority.end_unix_ms),
-            if is_trusted_by_all {
-                "all reachable nodes".to_owned()
-            } else {
-                trusted_by.join(", ")
-            },
-            or_dash(&keys.join(", ")),
-        ]
+        let trusted_by = if is_trusted_by_all {
+            "all reachable nodes".to_owned()
+        } else {
+            trusted_by.join(", ")
+        };
+        let (id, expires) = (short_id(&authority.id).to_owned(), time(authority.end_unix_ms));
+        [id, authority.name.clone(), expires, trusted_by, or_dash(&keys.join(", "))]
     });
     let headings =
         [("CA", Left), ("NAME", Left), ("EXPIRES", Left), ("TRUSTED BY", Left), ("KEY ON", Left)];

@@ -19,20 +19,18 @@ pub(crate) struct ContextRow {
 
 /// Renders one row per context, with a star on the current one. The fleet is shown only if `wide`.
 pub(crate) fn render_table(contexts: &[ContextRow], wide: bool) -> String {
-    let rows: Vec<[String; 7]> = contexts
-        .iter()
-        .map(|context| {
-            [
-                if context.in_use { "*" } else { "" }.to_owned(),
-                context.name.clone(),
-                or_dash(&context.operator),
-                or_dash(&context.role),
-                or_dash(&context.until),
-                or_dash(&context.endpoints.join(", ")),
-                if wide { or_dash(&context.fleet) } else { String::new() },
-            ]
-        })
-        .collect();
+    let row = |context: &ContextRow| {
+        [
+            if context.in_use { "*" } else { "" }.to_owned(),
+            context.name.clone(),
+            or_dash(&context.operator),
+            or_dash(&context.role),
+            or_dash(&context.until),
+            or_dash(&context.endpoints.join(", ")),
+            if wide { or_dash(&context.fleet) } else { String::new() },
+        ]
+    };
+    let rows: Vec<[String; 7]> = contexts.iter().map(row).collect();
     let fleet = if wide { "FLEET" } else { "" };
     let headings =
         ["", "CONTEXT", "OPERATOR", "ROLE", "EXPIRES", "AGENTS", fleet].map(|it| (it, Left));

@@ -38,11 +38,8 @@ pub(crate) fn render_explanation(response: &ExplainResponse, detailed: bool) -> 
     // Without a holder, the previous line already explains the verdict.
     if !verdict.is_empty() && (!holder.is_empty() || routed.is_some() || *trial) {
         let messages: Vec<&str> = reasons.iter().map(|it| it.message.as_str()).collect();
-        text += &format!(
-            "{verdict}{}{}\n",
-            if messages.is_empty() { "" } else { ": " },
-            messages.join("; ")
-        );
+        let separator = if messages.is_empty() { "" } else { ": " };
+        text += &format!("{verdict}{separator}{}\n", messages.join("; "));
         text.extend(reasons.iter().flat_map(|it| &it.fix).map(|fix| format!("fix: {fix}\n")));
     }
     if *source_nat {

@@ -99,12 +99,8 @@ impl<'a> VipExplanation<'a> {
     }
 
     pub(crate) fn render(&self) -> String {
-        let mut lines = vec![format!(
-            "VIP group {}  {}  {}",
-            self.vip,
-            self.addresses.join(", "),
-            self.verdict
-        )];
+        let addresses = self.addresses.join(", ");
+        let mut lines = vec![format!("VIP group {}  {addresses}  {}", self.vip, self.verdict)];
         if !self.failover_set.is_empty() {
             lines.push(format!("  in failover set {}", self.failover_set));
         }

@@ -11,13 +11,13 @@ pub(crate) fn render_history(revisions: &[Revision], audit_entries: &[Act], limi
     }
     // Sort by revision rather than time, because the nodes' clocks differ. An audit log entry is newer than its
     // revision.
-    let mut blocks: Vec<((u64, bool), String)> = audit_entries
-        .iter()
-        .map(|entry| ((entry.revision, true), render_audit_entry(entry)))
-        .collect();
-    blocks.extend(
-        revisions.iter().map(|revision| ((revision.revision, false), render_revision(revision))),
-    );
+    let mut blocks: Vec<((u64, bool), String)> = Vec::new();
+    for entry in audit_entries {
+        blocks.push(((entry.revision, true), render_audit_entry(entry)));
+    }
+    for revision in revisions {
+        blocks.push(((revision.revision, false), render_revision(revision)));
+    }
     blocks.sort_by_key(|(order, _)| std::cmp::Reverse(*order));
     let limit = if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
     let blocks: Vec<String> = blocks.into_iter().take(limit).map(|(_, block)| block).collect();
@@ -31,12 +31,8 @@ fn format_author(author: &str, from: &str) -> String {
 
 fn render_audit_entry(entry: &Act) -> String {
     let Act { unix_ms, author, from, what, revision: _ } = entry;
-    format!(
-        "{}  {}\n  {}\n",
-        time(*unix_ms),
-        format_author(author, from),
-        what.replace('\n', "\n    ")
-    )
+    let what = what.replace('\n', "\n    ");
+    format!("{}  {}\n  {what}\n", time(*unix_ms), format_author(author, from))
 }
 
 fn render_revision(revision: &Revision) -> String {

@@ -104,13 +104,8 @@ fn real_server_table(status: &StatusResponse, node: &NodeStatus) -> String {
         let sorry = service.sorry.iter().flat_map(|sorry| &sorry.real_servers);
         for it in service.real_servers.iter().chain(sorry).filter(|it| it.node == node.name) {
             let (address, weight) = (it.address.clone(), it.weight.to_string());
-            rows.push([
-                address,
-                service.name.clone(),
-                weight,
-                or_dash(&it.state),
-                it.reason.clone(),
-            ]);
+            let state = or_dash(&it.state);
+            rows.push([address, service.name.clone(), weight, state, it.reason.clone()]);
         }
     }
     let headings = ["REAL SERVER", "SERVICE", "WEIGHT", "STATE", ""].map(|it| (it, Left));

@@ -19,20 +19,10 @@ pub(crate) fn render_plan(
     apply_command: &str,
     painter: Painter,
 ) -> String {
-    let PlanResponse {
-        revision,
-        unchanged,
-        changes,
-        warnings,
-        nodes,
-        outages,
-        gaps,
-        unpredictable,
-        ..
-    } = response;
+    let PlanResponse { revision, changes, warnings, nodes, outages, .. } = response;
     let warning = |line: &String| painter.paint(Tone::Changed, &format!("warning: {line}")) + "\n";
     let warnings: String = warnings.iter().map(warning).collect();
-    if *unchanged {
+    if response.unchanged {
         return format!(
             "revision {revision} already matches; there is nothing to change\n{warnings}"
         );
@@ -53,7 +43,8 @@ pub(crate) fn render_plan(
         text += &format!("  {}\n", painter.paint(tone, &format!("{sign} {change}")));
     }
     text += &super::pools::drain_notes(&response.draining);
-    let is_harmless = outages.is_empty() && gaps.is_empty() && unpredictable.is_empty();
+    let is_harmless =
+        outages.is_empty() && response.gaps.is_empty() && response.unpredictable.is_empty();
     text.extend(response.tried.as_ref().map(|report| format!("\n{}", render_try_results(report))));
     text += &format!("\n{}", render_client_effects(response, painter));
     let idle_text =
@@ -99,10 +90,9 @@ fn render_dropped_connections(
     painter: Painter,
 ) -> String {
     let is_complete = is_harmless && response.nodes.iter().all(|node| node.fault.is_empty());
-    let line = match response
-        .connections_cut
-        .unwrap_or_else(|| count_dropped_connections(&response.nodes))
-    {
+    let count =
+        response.connections_cut.unwrap_or_else(|| count_dropped_connections(&response.nodes));
+    let line = match count {
         0 if is_complete => return "\nno open connections are dropped\n".to_owned(),
         0 => return String::new(),
         1 => "1 open connection is dropped".to_owned(),
@@ -145,12 +135,9 @@ pub(crate) fn render_node_operations(
             (None, count) => format!("{name}: {}\n", counted(count, "operation")),
         };
         if identical_node.is_none() {
-            text += &node
-                .operations
-                .iter()
-                .take(MAX_SHOWN_OPERATIONS)
-                .map(|it| operation_line(it, painter))
-                .collect::<String>();
+            for operation in node.operations.iter().take(MAX_SHOWN_OPERATIONS) {
+                text += &operation_line(operation, painter);
+            }
             let more = node.count.saturating_sub(MAX_SHOWN_OPERATIONS as u64);
             if more > 0 {
                 text += &format!("  and {more} more; -o json lists all\n");

@@ -45,15 +45,8 @@ fn route_row(group: String, route: &DirectorRoute) -> [String; 7] {
     let counted = route.route().is_some() && route.packets_unknown.is_empty();
     let packets = if counted { route.packets_per_second.to_string() } else { "-".to_owned() };
     let reason = if route.reason.is_empty() { &route.sessions_unknown } else { &route.reason };
-    [
-        group,
-        route.director.clone(),
-        route_state(route).to_owned(),
-        bgp,
-        bfd,
-        packets,
-        super::escape_to_one_line(reason),
-    ]
+    let (state, reason) = (route_state(route).to_owned(), super::escape_to_one_line(reason));
+    [group, route.director.clone(), state, bgp, bfd, packets, reason]
 }
 
 /// Returns the name of the announcement state as the router sees it, or `unknown`.
@@ -68,15 +61,14 @@ pub(super) fn degraded_reasons(vip: &VipStatus) -> Vec<String> {
     if vip.holder.is_empty() {
         return vec![unserved_message(vip)];
     }
-    let unready = routed
-        .directors
-        .iter()
-        .filter(|it| !it.drained && route_state(it) != Announcement::Ready.name());
-    unready
-        .map(|it| {
-            format!("the route of {} to VIP group {name} is {}", it.director, route_state(it))
-        })
-        .collect()
+    let mut lines = Vec::new();
+    for route in routed.directors.iter().filter(|it| !it.drained) {
+        let state = route_state(route);
+        if state != Announcement::Ready.name() {
+            lines.push(format!("the route of {} to VIP group {name} is {state}", route.director));
+        }
+    }
+    lines
 }
 
 /// Returns the message for a VIP group, routed or not, that no director serves.

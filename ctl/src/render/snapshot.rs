@@ -98,6 +98,7 @@ fn nodes(backup: &Backup) -> impl Iterator<Item = NodeJson<'_>> {
 
 pub(crate) fn json<'a>(file: &'a str, backup: &'a Backup) -> Json<'a> {
     let Backup { header, state } = backup;
+    let services = &state.declared_document().services;
     Json {
         file,
         fleet: state.fleet(),
@@ -109,12 +110,7 @@ pub(crate) fn json<'a>(file: &'a str, backup: &'a Backup) -> Json<'a> {
         taken_by: &header.taken_by,
         version: &header.version,
         stale: header.stale,
-        services: state
-            .declared_document()
-            .services
-            .iter()
-            .map(|service| service.name.as_str())
-            .collect(),
+        services: services.iter().map(|service| service.name.as_str()).collect(),
         nodes: nodes(backup).collect(),
     }
 }

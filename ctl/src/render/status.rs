@@ -99,15 +99,11 @@ fn vip_table(vips: &[VipStatus], wide: bool) -> String {
         format_group_table(headings, vips.iter().map(row).collect(), &vips)
     };
     // The groups of a failover set move together.
-    let failbacks: BTreeMap<SetName, String> = vips
-        .iter()
-        .filter_map(|vip| {
-            Some((
-                SetName::new(&vip.failover_set),
-                format_pending_failback(vip.failback.as_ref()?, vip),
-            ))
-        })
-        .collect();
+    let describe_failback = |vip: &&VipStatus| {
+        let failback = format_pending_failback(vip.failback.as_ref()?, vip);
+        Some((SetName::new(&vip.failover_set), failback))
+    };
+    let failbacks: BTreeMap<SetName, String> = vips.iter().filter_map(describe_failback).collect();
     let has_named_sets = vips.iter().any(|vip| vip.is_in_named_set());
     for (set, failback) in failbacks {
         let prefix = if has_named_sets { format!("set {set}: ") } else { String::new() };
@@ -261,10 +257,8 @@ pub(crate) fn degraded_reasons(status: &StatusResponse) -> Vec<String> {
         holders.entry(&vip.failover_set).or_default().insert(&vip.holder);
     }
     for (set, holders) in holders.into_iter().filter(|(_, holders)| holders.len() > 1) {
-        lines.push(format!(
-            "failover set {set} is split: its groups are on {}",
-            Vec::from_iter(holders).join(", ")
-        ));
+        let holders = Vec::from_iter(holders).join(", ");
+        lines.push(format!("failover set {set} is split: its groups are on {holders}"));
     }
     // Without a holder, the VIP group's line already covers all services.
     let any_held = status.vips.iter().any(|vip| !vip.holder.is_empty());

@@ -7,20 +7,18 @@ use super::Align::{Left, Right};
 use super::{format_columns, or_dash, time};
 
 pub(crate) fn render_table(tokens: &[Token]) -> String {
-    let rows: Vec<[String; 7]> = tokens
-        .iter()
-        .map(|token| {
-            [
-                token.id.clone(),
-                token.roles.join(", "),
-                token.uses.to_string(),
-                time(token.end_unix_ms),
-                or_dash(&token.names),
-                or_dash(&token.from),
-                token.author.clone(),
-            ]
-        })
-        .collect();
+    let row = |token: &Token| {
+        [
+            token.id.clone(),
+            token.roles.join(", "),
+            token.uses.to_string(),
+            time(token.end_unix_ms),
+            or_dash(&token.names),
+            or_dash(&token.from),
+            token.author.clone(),
+        ]
+    };
+    let rows: Vec<[String; 7]> = tokens.iter().map(row).collect();
     let headings = [
         ("TOKEN", Left),
         ("ROLES", Left),

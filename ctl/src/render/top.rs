@@ -85,21 +85,14 @@ impl View {
         };
         let mut lines = header_lines(sample, MAX_SHOWN_PROBLEMS);
         if self.is_disconnected {
-            lines.insert(
-                0,
-                StyledLine::error("STALE: no agent is reachable; showing the last data".to_owned()),
-            );
+            let notice = "STALE: no agent is reachable; showing the last data";
+            lines.insert(0, StyledLine::error(notice.to_owned()));
         }
-        lines.extend(
-            self.failovers.last().map(|event| {
-                StyledLine::plain(format!("▲ {}  {}", time(event.unix_ms), event.text))
-            }),
-        );
-        lines.extend(
-            graph::render_graph(&self.connection_rates, &self.failovers, width)
-                .into_iter()
-                .map(StyledLine::plain),
-        );
+        if let Some(event) = self.failovers.last() {
+            lines.push(StyledLine::plain(format!("▲ {}  {}", time(event.unix_ms), event.text)));
+        }
+        let graph = graph::render_graph(&self.connection_rates, &self.failovers, width);
+        lines.extend(graph.into_iter().map(StyledLine::plain));
         lines.push(StyledLine::plain(String::new()));
         let key_help = "q quit   < > sort by   R reverse   t list or tree   ↑ ↓ scroll";
         let max_rows = height.saturating_sub(lines.len() + 2);
@@ -169,10 +162,8 @@ fn header_lines(sample: &WatchTrafficResponse, max_concerns: usize) -> Vec<Style
         lines.push(if is_outage { StyledLine::error(text) } else { StyledLine::warning(text) });
     }
     if outages + troubles > max_concerns {
-        lines.push(StyledLine::warning(format!(
-            "  and {} more: `lvsctl status`",
-            outages + troubles - max_concerns
-        )));
+        let more = outages + troubles - max_concerns;
+        lines.push(StyledLine::warning(format!("  and {more} more: `lvsctl status`")));
     }
     lines
 }

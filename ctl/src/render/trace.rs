@@ -10,22 +10,13 @@ pub(crate) fn render_trace(trace: &TraceResponse) -> String {
     let TraceResponse { revision, trace_id, begun_unix_us, steps, nodes } = trace;
     let mut text =
         format!("revision {revision}  {}  trace {trace_id}\n", time(begun_unix_us / 1000));
-    let rows: Vec<[String; 4]> = steps
-        .iter()
-        .map(|step| {
-            let indent = "  ".repeat(usize::try_from(step.depth).unwrap_or(0));
-            [
-                format_ms(step.begun_us),
-                format_ms(step.took_us),
-                step.node.clone(),
-                indent + &describe_step(step),
-            ]
-        })
-        .collect();
-    text += &format_columns(
-        [("AT MS", Right), ("TOOK MS", Right), ("NODE", Left), ("WHAT", Left)],
-        &rows,
-    );
+    let row = |step: &TraceStep| {
+        let what = "  ".repeat(usize::try_from(step.depth).unwrap_or(0)) + &describe_step(step);
+        [format_ms(step.begun_us), format_ms(step.took_us), step.node.clone(), what]
+    };
+    let rows: Vec<[String; 4]> = steps.iter().map(row).collect();
+    let headings = [("AT MS", Right), ("TOOK MS", Right), ("NODE", Left), ("WHAT", Left)];
+    text += &format_columns(headings, &rows);
     let notes: String = nodes.iter().filter_map(node_note).collect();
     if !notes.is_empty() {
         text += &format!("\n{notes}");

@@ -54,19 +54,17 @@ pub(crate) fn render_vip_status(
     if groups.is_empty() {
         return routed;
     }
-    let rows: Vec<[String; 6]> = groups
-        .iter()
-        .map(|(vip, observed)| {
-            [
-                vip.name.clone(),
-                format_holder(observed),
-                format_epoch(observed),
-                format_lease(observed),
-                if vip.trial { "-" } else { arp_responder_label(vip.attach) }.to_owned(),
-                or_dash(&observed.also_on.join(", ")),
-            ]
-        })
-        .collect();
+    let row = |(vip, observed): &&GroupWithStatus<'_>| {
+        [
+            vip.name.clone(),
+            format_holder(observed),
+            format_epoch(observed),
+            format_lease(observed),
+            if vip.trial { "-" } else { arp_responder_label(vip.attach) }.to_owned(),
+            or_dash(&observed.also_on.join(", ")),
+        ]
+    };
+    let rows: Vec<[String; 6]> = groups.iter().map(row).collect();
     let headings = [
         ("VIP", Left),
         ("HOLDER", Left),

@@ -214,11 +214,8 @@ fn service_rows(sample: &WatchTrafficResponse) -> Vec<(Row, Vec<Row>)> {
         // Show real servers of sorry pools only while they serve.
         let sorry_servers = service.sorry.iter().flat_map(|sorry| &sorry.real_servers);
         let sorry_servers = sorry_servers.filter(|it| it.serving);
-        let real_servers = service
-            .real_servers
-            .iter()
-            .chain(sorry_servers)
-            .map(|it| real_server_row(it, &traffic_by_address));
+        let real_servers = service.real_servers.iter().chain(sorry_servers);
+        let real_servers = real_servers.map(|it| real_server_row(it, &traffic_by_address));
         let serving_count = format!("{} of {} serving", service.ready, service.total);
         let verdict = ServiceHealth::for_service(service);
         let (health_rank, state) = match verdict.severity {
