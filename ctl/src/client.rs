@@ -240,10 +240,8 @@ impl Client {
         };
         if let Some(refusal) = refusal {
             let hint = self.tls.as_ref().and_then(Certificates::expiry_hint);
-            return Some(Failure {
-                hint,
-                ..Failure::new(Exit::Denied, format!("{endpoint}: {refusal}"))
-            });
+            let failure = Failure::new(Exit::Denied, format!("{endpoint}: {refusal}"));
+            return Some(Failure { hint, ..failure });
         }
         was_never_sent(status)
             .then(|| Failure::failed(format!("{endpoint}: closed the connection")))
@@ -253,9 +251,7 @@ impl Client {
     fn all_unreachable_error(&self, unreachable: Vec<Failure>) -> Failure {
         let is_denied = unreachable.iter().any(|failure| failure.exit_code == Exit::Denied);
         let failure = merge_connect_errors(unreachable);
-        if let Some(hint) =
-            self.tls.as_ref().filter(|_| is_denied).and_then(Certificates::expiry_hint)
-        {
+        if is_denied && let Some(hint) = self.tls.as_ref().and_then(Certificates::expiry_hint) {
             return failure.with_hint(hint);
         }
         match self.endpoints.iter().all(|endpoint| is_local_socket(endpoint)) {
@@ -289,14 +285,10 @@ impl Client {
             let tls = certificates.tonic_config(CONNECT_TIMEOUT);
             connection = connection.tls_config(tls).map_err(transport_error)?;
         }
-        match tokio::time::timeout(2 * CONNECT_TIMEOUT, connection.connect()).await {
-            Ok(connected) => connected
-                .map(|channel| {
-                    ControlClient::new(channel).max_decoding_message_size(MAX_RESPONSE_LEN)
-                })
-                .map_err(transport_error),
-            Err(_) => Err(unreachable("no response".into(), Exit::Failed)),
-        }
+        let connected = tokio::time::timeout(2 * CONNECT_TIMEOUT, connection.connect()).await;
+        let connected = connected.map_err(|_| unreachable("no response".into(), Exit::Failed))?;
+        let channel = connected.map_err(transport_error)?;
+        Ok(ControlClient::new(channel).max_decoding_message_size(MAX_RESPONSE_LEN))
     }
 }
 

@@ -186,14 +186,11 @@ fn scheme_mismatch_error(text: &str, security: &Authentication) -> Option<Failur
 fn parse_endpoint(text: &str) -> Result<String, Failure> {
     let text = text.trim();
     if let Some(path) = text.strip_prefix(UNIX_PREFIX) {
-        return match path.starts_with('/') {
-            true => Ok(text.to_owned()),
-            false => {
-                let message =
-                    format!("invalid endpoint `{text}`: expected unix: and an absolute path");
-                Err(Failure::usage(message))
-            }
-        };
+        if path.starts_with('/') {
+            return Ok(text.to_owned());
+        }
+        let message = format!("invalid endpoint `{text}`: expected unix: and an absolute path");
+        return Err(Failure::usage(message));
     }
     let text = [HTTPS_PREFIX, HTTP_PREFIX]
         .into_iter()
@@ -272,16 +269,10 @@ fn resolve_authentication(
     }
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("invalid duration `{text}`: expected a value such as 10s or 500ms")]
-struct InvalidTimeout {
-    text: String,
-}
-
-fn parse_timeout(text: &str) -> Result<Duration, InvalidTimeout> {
+fn parse_timeout(text: &str) -> Result<Duration, String> {
     lvsmesh_core::model::text::parse_duration(text)
         .filter(|timeout| !timeout.is_zero())
-        .ok_or_else(|| InvalidTimeout { text: text.to_owned() })
+        .ok_or_else(|| format!("invalid duration `{text}`: expected a value such as 10s or 500ms"))
 }
 
 #[cfg(test)]

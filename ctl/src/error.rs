@@ -107,15 +107,11 @@ impl Failure {
     /// Converts a gRPC error status, including lvsmesh's trailers.
     pub(crate) fn from_status(status: &Status) -> Self {
         if let Some(faults) = decode_trailer::<v1::Faults>(status, "lvsmesh-faults-bin") {
-            let faults: Vec<Fault> = faults
-                .faults
-                .into_iter()
-                .map(|v1::Fault { path, message, hint }| Fault {
-                    path,
-                    message,
-                    hint: (!hint.is_empty()).then_some(hint),
-                })
-                .collect();
+            let decode = |v1::Fault { path, message, hint }| {
+                let hint = (!hint.is_empty()).then_some(hint);
+                Fault { path, message, hint }
+            };
+            let faults: Vec<Fault> = faults.faults.into_iter().map(decode).collect();
             return Self::from_faults("the document", &faults);
         }
 

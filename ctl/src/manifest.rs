@@ -35,10 +35,9 @@ pub(crate) fn read_with_origin(path: &Path) -> Result<(Draft, FileOrigin), Failu
     if !matches!(parsed, Ok(Value::Map(_)))
         && let Some((description, command)) = detect_foreign_format(&text)
     {
-        return Err(Failure::failed(format!(
-            "{name} is not an lvsmesh document, but {description}"
-        ))
-        .with_hint(format!("convert it with `lvsctl import {command} FILE`")));
+        let message = format!("{name} is not an lvsmesh document, but {description}");
+        let hint = format!("convert it with `lvsctl import {command} FILE`");
+        return Err(Failure::failed(message).with_hint(hint));
     }
     let tree = parsed.map_err(|fault| Failure::failed(fault.format_for_file(&name)))?;
     if tree == Value::Null {

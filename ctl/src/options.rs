@@ -88,9 +88,7 @@ impl Options {
                     .with_hint("remove --endpoint, or name the node instead of --self"));
             }
         };
-        Client::new(
-            Config { endpoints, authentication: Authentication::Local },
-            self.connection.timeout,
-        )
+        let config = Config { endpoints, authentication: Authentication::Local };
+        Client::new(config, self.connection.timeout)
     }
 }
