@@ -22,6 +22,10 @@ pub use raft_log::{
 };
 pub use stored::cluster_version::snapshot_cluster_version;
 
+fn saturating_u32(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}
+
 #[cfg(test)]
 #[path = "../../core/src/document/arbitrary.rs"]
 mod arbitrary;

@@ -3,6 +3,7 @@
 use lvsmesh_core::failover::director_ranking::{Fitness, Programs, Score};
 use lvsmesh_core::health::probes::{Differing, HealthView};
 
+use super::saturating_u32;
 use crate::internal::v1 as internal;
 
 impl From<&HealthView> for internal::Opinion {
@@ -86,10 +87,6 @@ impl From<internal::Fitness> for Fitness {
             },
         }
     }
-}
-
-fn saturating_u32(count: usize) -> u32 {
-    u32::try_from(count).unwrap_or(u32::MAX)
 }
 
 fn saturating_usize(count: u32) -> usize {

@@ -4,6 +4,7 @@ use lvsmesh_core::change::preview::SimulatedSet;
 use lvsmesh_core::change::preview::Simulation;
 use lvsmesh_core::kernel_target::{RealServerView, ServiceView};
 
+use super::saturating_u32;
 use crate::v1;
 
 impl From<Simulation> for v1::Simulation {
@@ -58,8 +59,4 @@ fn simulated_service(service: &ServiceView) -> v1::SimulatedService {
         real_servers: service.real_servers.iter().map(real_server).collect(),
         sorry_pool: service.active_sorry_pool().map(|it| it.pool.clone()).unwrap_or_default(),
     }
-}
-
-fn saturating_u32(count: usize) -> u32 {
-    u32::try_from(count).unwrap_or(u32::MAX)
 }

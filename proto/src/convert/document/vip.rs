@@ -60,13 +60,15 @@ impl From<&Vip> for v1::Vip {
             Attach::Responder => v1::Attach::Responder,
             Attach::Routed => v1::Attach::Routed,
         };
+        let (advertised, excluded) = vip.addresses.split_at(vip.advertised().len());
+        let labels = vip.labels.iter().map(|(address, label)| v1::AddressLabel {
+            address: address.to_string(),
+            label: label.clone(),
+        });
         Self {
             name: vip.name.clone(),
-            addresses: vip.advertised().iter().map(|it| vip.format_address(*it)).collect(),
-            excluded: vip.addresses[vip.advertised().len()..]
-                .iter()
-                .map(|it| vip.format_address(*it))
-                .collect(),
+            addresses: advertised.iter().map(|it| vip.format_address(*it)).collect(),
+            excluded: excluded.iter().map(|it| vip.format_address(*it)).collect(),
             interface: vip.interface.clone(),
             attach: attach.into(),
             preference: vip.preference.clone(),
@@ -86,14 +88,7 @@ impl From<&Vip> for v1::Vip {
             probe: (!vip.probe).then_some(false),
             routes: vip.routes.iter().map(Into::into).collect(),
             rules: vip.rules.iter().map(Into::into).collect(),
-            labels: vip
-                .labels
-                .iter()
-                .map(|(address, label)| v1::AddressLabel {
-                    address: address.to_string(),
-                    label: label.clone(),
-                })
-                .collect(),
+            labels: labels.collect(),
         }
     }
 }

@@ -84,16 +84,12 @@ pub(super) fn decode_pending_change(
     wire: internal::PendingChange,
     document: &Document,
 ) -> Result<PendingChange, DecodeError> {
-    let missing = DecodeError::Missing { field: "pending.back" };
-    let rollback = wire
-        .back
-        .map(document_delta::decode_delta)
-        .transpose()?
-        .and_then(|rollback| rollback.apply_to(document));
+    let missing = || DecodeError::Missing { field: "pending.back" };
+    let rollback = document_delta::decode_delta(wire.back.ok_or_else(missing)?)?;
     Ok(PendingChange {
         author: wire.author,
         back_to: wire.back_to,
-        before: Arc::new(rollback.ok_or(missing)?),
+        before: Arc::new(rollback.apply_to(document).ok_or_else(missing)?),
         within_ms: wire.within_ms,
         left_ms: wire.left_ms,
         index: wire.index,

@@ -247,13 +247,10 @@ fn decode_command(
         }),
         Wire::Authority(wire) => Command::Authority(wire.try_into()?),
         Wire::LeaseKey(wire) => Command::LeaseKey(wire.try_into()?),
-        Wire::AddOperator(wire) => Command::AddOperator {
-            operator: wire
-                .operator
-                .ok_or(DecodeError::Missing { field: "entry.operator" })?
-                .try_into()?,
-            unix_ms: wire.unix_ms,
-        },
+        Wire::AddOperator(wire) => {
+            let operator = wire.operator.ok_or(DecodeError::Missing { field: "entry.operator" })?;
+            Command::AddOperator { operator: operator.try_into()?, unix_ms: wire.unix_ms }
+        }
         Wire::RevokeOperator(which) => Command::RevokeOperator { which },
         Wire::Observed(wire) => Command::Observed(decode_all(wire.facts, TryInto::try_into)?),
     })

@@ -200,6 +200,28 @@ pub(super) fn to_snapshot(events: &Events) -> (Vec<v1::Event>, Option<internal::
         let pool_names = reported.pools.iter().filter(move |(_, enough)| **enough == is_healthy);
         pool_names.map(|(name, _)| name.clone()).collect()
     };
+    let repaired = reported.repaired.iter().map(|(node, &(run, count))| internal::Repaired {
+        node: node.0,
+        run,
+        count,
+        last: String::new(),
+    });
+    let ending = reported.ending.iter().map(|(node, &end_unix_ms)| internal::Ends {
+        node: node.0,
+        end_unix_ms,
+        what: String::new(),
+    });
+    let sets = reported.set_holders.iter().map(|(set, holder)| internal::ReportedSet {
+        set: set.as_str().to_owned(),
+        holder: holder.clone(),
+        unheld: reported.unheld_sets.contains(set),
+    });
+    let delivery_progress =
+        reported.delivery_progress.iter().map(|(target, progress)| internal::DeliveryProgress {
+            target: target.clone(),
+            upto: progress.done,
+            begun: progress.begun,
+        });
     let reported = internal::ReportedState {
         last: reported.last,
         holder: reported.holder.clone(),
@@ -208,47 +230,14 @@ pub(super) fn to_snapshot(events: &Events) -> (Vec<v1::Event>, Option<internal::
         yields_unix_ms: reported.yields.as_ref().map_or(0, |(_, at)| *at),
         silent: reported.silent.iter().map(|node| node.0).collect(),
         differing: reported.differing.iter().map(|node| node.0).collect(),
-        repaired: reported
-            .repaired
-            .iter()
-            .map(|(node, &(run, count))| internal::Repaired {
-                node: node.0,
-                run,
-                count,
-                last: String::new(),
-            })
-            .collect(),
-        ending: reported
-            .ending
-            .iter()
-            .map(|(node, &end_unix_ms)| internal::Ends {
-                node: node.0,
-                end_unix_ms,
-                what: String::new(),
-            })
-            .collect(),
+        repaired: repaired.collect(),
+        ending: ending.collect(),
         without_quorum_unix_ms: reported.without_quorum,
         failing: reported.failing.iter().map(Into::into).collect(),
-        sets: reported
-            .set_holders
-            .iter()
-            .map(|(set, holder)| internal::ReportedSet {
-                set: set.as_str().to_owned(),
-                holder: holder.clone(),
-                unheld: reported.unheld_sets.contains(set),
-            })
-            .collect(),
+        sets: sets.collect(),
         pools_at_quorum: pool_names(true),
         pools_below_quorum: pool_names(false),
-        delivery_progress: reported
-            .delivery_progress
-            .iter()
-            .map(|(target, &NotificationProgress { done, begun })| internal::DeliveryProgress {
-                target: target.clone(),
-                upto: done,
-                begun,
-            })
-            .collect(),
+        delivery_progress: delivery_progress.collect(),
     };
     (events.all().map(encode_without_text).collect(), Some(reported))
 }
@@ -260,6 +249,12 @@ pub(super) fn from_snapshot(
     let Some(reported) = reported else { return Ok(Events::default()) };
     let events: Vec<Event> = events.into_iter().map(decode_event).collect::<Result<_, _>>()?;
     let healthy_pools = reported.pools_at_quorum.into_iter().map(|name| (name, true));
+    let unhealthy_pools = reported.pools_below_quorum.into_iter().map(|name| (name, false));
+    let repaired = reported.repaired.iter().map(|it| (NodeId(it.node), (it.run, it.count)));
+    let decode_progress = |it: internal::DeliveryProgress| {
+        (it.target, NotificationProgress { done: it.upto, begun: it.begun })
+    };
+    let sets = reported.sets;
     let reported = ReportedState {
         last: reported.last,
         holder: reported.holder,
@@ -267,39 +262,14 @@ pub(super) fn from_snapshot(
         yields: reported.yields.map(|why| (why, reported.yields_unix_ms)),
         silent: reported.silent.into_iter().map(NodeId).collect(),
         differing: reported.differing.into_iter().map(NodeId).collect(),
-        repaired: reported
-            .repaired
-            .into_iter()
-            .map(|entry| (NodeId(entry.node), (entry.run, entry.count)))
-            .collect(),
-        ending: reported
-            .ending
-            .into_iter()
-            .map(|entry| (NodeId(entry.node), entry.end_unix_ms))
-            .collect(),
+        repaired: repaired.collect(),
+        ending: reported.ending.iter().map(|it| (NodeId(it.node), it.end_unix_ms)).collect(),
         without_quorum: reported.without_quorum_unix_ms,
-        delivery_progress: reported
-            .delivery_progress
-            .into_iter()
-            .map(|entry| {
-                (entry.target, NotificationProgress { done: entry.upto, begun: entry.begun })
-            })
-            .collect(),
+        delivery_progress: reported.delivery_progress.into_iter().map(decode_progress).collect(),
         failing: reported.failing.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-        unheld_sets: reported
-            .sets
-            .iter()
-            .filter(|it| it.unheld)
-            .map(|it| SetName::new(&it.set))
-            .collect(),
-        set_holders: reported
-            .sets
-            .into_iter()
-            .map(|it| (SetName::new(&it.set), it.holder))
-            .collect(),
-        pools: healthy_pools
-            .chain(reported.pools_below_quorum.into_iter().map(|name| (name, false)))
-            .collect(),
+        unheld_sets: sets.iter().filter(|it| it.unheld).map(|it| SetName::new(&it.set)).collect(),
+        set_holders: sets.into_iter().map(|it| (SetName::new(&it.set), it.holder)).collect(),
+        pools: healthy_pools.chain(unhealthy_pools).collect(),
     };
     Ok(Events::restored(events, reported))
 }

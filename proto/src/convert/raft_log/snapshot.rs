@@ -41,10 +41,6 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
 
 /// Builds a snapshot with all fields except `history` and `level`.
 pub(super) fn snapshot_without_history(parts: Parts) -> internal::Snapshot {
-    let (authorities, lease_keys) = (
-        key_rotation::encode_authorities(&parts.authorities),
-        key_rotation::encode_lease_keys(&parts.lease_keys),
-    );
     let (routes, drained_directors) = route_reports::to_snapshot(&parts.routes);
     let (event_log, reported) = events::to_snapshot(&parts.events);
     let pending_change = parts
@@ -86,8 +82,8 @@ pub(super) fn snapshot_without_history(parts: Parts) -> internal::Snapshot {
         dynamic_weights: parts.dynamic_weights.iter().map(Into::into).collect(),
         tokens: parts.join_tokens.tokens().map(Into::into).collect(),
         keys: parts.join_tokens.keys().map(tokens::encode_node_key).collect(),
-        authorities,
-        lease_keys,
+        authorities: key_rotation::encode_authorities(&parts.authorities),
+        lease_keys: key_rotation::encode_lease_keys(&parts.lease_keys),
         audit_log: parts
             .audit_log
             .all()
@@ -161,6 +157,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
         .pending_change
         .map(|it| change_confirmation::decode_pending_change(it, history.document()))
         .transpose()?;
+    let address_reports = snapshot.reported_addresses.iter().map(internal::AddressReport::parse);
     let parts = Parts {
         applied: snapshot.applied,
         fleet: snapshot.fleet,
@@ -175,11 +172,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
         members: decode_all(snapshot.members, TryInto::try_into)?,
         former_members: decode_all(snapshot.former_members, TryInto::try_into)?,
         next_id: snapshot.next_id,
-        reported_addresses: snapshot
-            .reported_addresses
-            .iter()
-            .map(internal::AddressReport::parse)
-            .collect::<Result<_, _>>()?,
+        reported_addresses: address_reports.collect::<Result<_, _>>()?,
         down_directors: snapshot.down_directors.into_iter().map(NodeId).collect(),
         readiness: snapshot.readiness.into_iter().map(Into::into).collect(),
         health: decode_all(snapshot.health, TryInto::try_into)?,
