@@ -11,6 +11,7 @@ mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZero;
 
 use lvsmesh_core::model::{
     AllowedDirectors, Auth, Check, Checksum, Document, Encapsulation, Forwarding, Garp, Listen,
@@ -47,6 +48,7 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
     let other_directors = context.directors.iter().filter(|(name, _)| Some(name.as_str()) != node);
     let other_directors: Option<Vec<&[IpAddr]>> = (!context.directors.is_empty())
         .then(|| other_directors.map(|(_, addresses)| addresses.as_slice()).collect());
+    let other_directors = other_directors.as_deref();
     let mut out = Writer::for_agent(context.agent.clone());
     out.source_candidates.clone_from(&context.agent.checks.source_addresses);
     out.source_candidates
@@ -88,14 +90,7 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
                 entries.retain(|peer| !own_addresses.contains(peer));
             }
             let source = out.select_advert_source(&mut vip, own_addresses);
-            out.write_vrrp_instance(
-                document,
-                &vip,
-                &order,
-                node,
-                source,
-                other_directors.as_deref(),
-            );
+            out.write_vrrp_instance(document, &vip, &order, node, source, other_directors);
         }
     }
     let (groups, pool_index) = (VipIndex::new(document), PoolIndex::new(document));
@@ -196,9 +191,7 @@ impl Writer {
 
     fn write_global_defs(&mut self, document: &Document, node: Option<&str>) {
         self.write_block("global_defs", |out| {
-            if let Some(node) = node {
-                out.write_line(format_args!("router_id {node}"));
-            }
+            out.write_optional("router_id", node);
             out.write_script_globals();
             let garp_interval = document.vips.iter().map(|vip| vip.garp.interval).max();
             if let Some(garp_interval) = garp_interval.filter(|garp_interval| !garp_interval.is_zero()) {
@@ -245,9 +238,7 @@ impl Writer {
         self.write_list("notification_email", &mail.to);
         self.write_line(format_args!("notification_email_from {}", mail.from));
         self.write_line(format_args!("smtp_server {} {}", mail.server, mail.port()));
-        if let Some(helo) = &mail.helo {
-            self.write_line(format_args!("smtp_helo_name {helo}"));
-        }
+        self.write_optional("smtp_helo_name", mail.helo.as_ref());
         self.write_line(format_args!("smtp_connect_timeout {}", mail.timeout.as_secs()));
         // lvsmesh sends mail for every state change, so keepalived should too.
         self.write_line("smtp_alert true");
@@ -309,9 +300,7 @@ impl Writer {
                     out.write_literal("auth_pass", pass);
                 });
             }
-            if let Some(source) = source {
-                out.write_line(format_args!("{} {source}", source_keyword(&vrrp.peers)));
-            }
+            out.write_optional(source_keyword(&vrrp.peers), source);
             out.write_peers_and_garp(vip, other_directors);
             if vrrp.virtual_mac {
                 out.write_line("use_vmac");
@@ -442,9 +431,7 @@ impl Writer {
                 out.write_line("ops");
             }
             let interval = pool.checks.first().map(|check| check.interval);
-            if let Some(interval) = interval {
-                out.write_line(format_args!("delay_loop {}", format_seconds(interval)));
-            }
+            out.write_optional("delay_loop", interval.map(format_seconds));
             if pool.on_failure == OnFailure::Drain {
                 out.write_line("inhibit_on_failure");
             }
@@ -491,12 +478,7 @@ impl Writer {
         };
         let destination = format_destination(service.destination(server.socket_addr()));
         self.write_line(format_args!("sorry_server {destination}"));
-        if let Some(forwarding) = &server.forwarding {
-            self.write_line(format_args!(
-                "sorry_server_lvs_method {}",
-                format_lvs_method(*forwarding)
-            ));
-        }
+        self.write_optional("sorry_server_lvs_method", server.forwarding.map(format_lvs_method));
     }
 
     fn write_persistence(&mut self, service: &Service, ipv6: bool) {
@@ -510,9 +492,7 @@ impl Writer {
         } else if !ipv6 && persistence.netmask != std::net::Ipv4Addr::BROADCAST {
             self.write_line(format_args!("persistence_granularity {}", persistence.netmask));
         }
-        if let Some(engine) = persistence.engine {
-            self.write_line(format_args!("persistence_engine {}", engine.name()));
-        }
+        self.write_optional("persistence_engine", persistence.engine.map(|engine| engine.name()));
     }
 
     fn write_real_server(
@@ -527,16 +507,9 @@ impl Writer {
         let RealServer { weight, upper_threshold, lower_threshold, forwarding, .. } = real_server;
         self.write_block(format_args!("real_server {}", format_destination(destination)), |out| {
             out.write_line(format_args!("weight {weight}"));
-            if let Some(forwarding) = forwarding {
-                out.write_line(format_args!("lvs_method {}", format_lvs_method(*forwarding)));
-            }
-            for (keyword, threshold) in
-                [("uthreshold", upper_threshold), ("lthreshold", lower_threshold)]
-            {
-                if *threshold != 0 {
-                    out.write_line(format_args!("{keyword} {threshold}"));
-                }
-            }
+            out.write_optional("lvs_method", forwarding.map(format_lvs_method));
+            out.write_optional("uthreshold", NonZero::new(*upper_threshold));
+            out.write_optional("lthreshold", NonZero::new(*lower_threshold));
             let default_interval = checks.first().map(|check| check.interval).unwrap_or_default();
             out.write_server_scripts("notify", service_key, Some(destination));
             for check in checks.iter().filter(|check| check.is_for(socket_addr)) {

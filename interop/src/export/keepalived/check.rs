@@ -36,9 +36,7 @@ impl Writer {
             CheckKind::Command => self.write_misc_check(check, real_server, default_interval),
             CheckKind::File => self.write_file_check(check),
             CheckKind::Smtp => self.write_block("SMTP_CHECK", |out| {
-                if let Some(helo) = &check.helo {
-                    out.write_line(format_args!("helo_name {helo}"));
-                }
+                out.write_optional("helo_name", check.helo.as_ref());
                 out.write_common_check_options(check, default_interval);
             }),
             CheckKind::Udp => self.write_block("UDP_CHECK", |out| {
@@ -124,15 +122,10 @@ impl Writer {
             let header = check.host_header().and_then(|it| {
                 if let HeaderValue::Text(text) = &it.value { Some(text) } else { None }
             });
-            if let Some(host) = header.or(check.host.as_ref()) {
-                out.write_line(format_args!("virtualhost {}", quote_if_needed(host)));
-            }
-            if let Some(digest) = &page.digest {
-                out.write_line(format_args!("digest {digest}"));
-            }
-            if let Some(body) = &page.body {
-                out.write_line(format_args!("regex {}", quote_if_needed(body)));
-            }
+            let host = header.or(check.host.as_ref());
+            out.write_optional("virtualhost", host.map(|host| quote_if_needed(host)));
+            out.write_optional("digest", page.digest.as_ref());
+            out.write_optional("regex", page.body.as_deref().map(quote_if_needed));
         });
         if check.kind == CheckKind::Https && check.host.is_some() {
             self.write_line("enable_sni");
@@ -147,15 +140,9 @@ impl Writer {
     }
 
     fn write_common_check_options(&mut self, check: &Check, default_interval: Duration) {
-        if let Some(port) = check.port {
-            self.write_line(format_args!("connect_port {port}"));
-        }
-        if let Some(address) = self.source_address(check) {
-            self.write_line(format_args!("bindto {address}"));
-        }
-        if let Some(fwmark) = check.fwmark {
-            self.write_line(format_args!("fwmark {fwmark}"));
-        }
+        self.write_optional("connect_port", check.port);
+        self.write_optional("bindto", self.source_address(check));
+        self.write_optional("fwmark", check.fwmark);
         self.write_check_interval(check, default_interval);
         self.write_line(format_args!("connect_timeout {}", format_seconds(check.timeout)));
         self.write_check_retries(check);

@@ -135,14 +135,10 @@ impl Writer {
                     .as_secs()
                     .clamp(1, interval);
                 let [fall, rise] = fall_and_rise(entry);
-                for (keyword, value) in [
-                    ("interval", interval),
-                    ("timeout", timeout),
-                    ("fall", fall.into()),
-                    ("rise", rise.into()),
-                ] {
-                    out.write_line(format_args!("{keyword} {value}"));
-                }
+                out.write_line(format_args!("interval {interval}"));
+                out.write_line(format_args!("timeout {timeout}"));
+                out.write_line(format_args!("fall {fall}"));
+                out.write_line(format_args!("rise {rise}"));
                 out.write_script_user(entry);
             });
         }
@@ -156,17 +152,14 @@ impl Writer {
                 let [fall, rise] = fall_and_rise(entry).map(|count| {
                     (count > 1).then(|| format_seconds(interval(entry) * (count - 1)))
                 });
-                for (keyword, value) in [
-                    ("param_match", entry.matching.clone().filter(|it| it != "exact")),
-                    ("quorum", entry.quorum.filter(|it| *it > 0).map(|it| it.to_string())),
-                    ("quorum_max", entry.quorum_max.map(|it| it.to_string())),
-                    ("terminate_delay", fall),
-                    ("fork_delay", rise),
-                ] {
-                    value
-                        .iter()
-                        .for_each(|value| out.write_line(format_args!("{keyword} {value}")));
-                }
+                out.write_optional(
+                    "param_match",
+                    entry.matching.as_ref().filter(|it| *it != "exact"),
+                );
+                out.write_optional("quorum", entry.quorum.filter(|it| *it > 0));
+                out.write_optional("quorum_max", entry.quorum_max);
+                out.write_optional("terminate_delay", fall);
+                out.write_optional("fork_delay", rise);
                 if entry.full_command == Some(true) {
                     out.write_line("full_command");
                 }

@@ -34,6 +34,13 @@ impl Writer {
         let _ok = writeln!(self.text, "{:indent$}{line}", "");
     }
 
+    /// Writes a statement if it has a value.
+    pub(super) fn write_optional(&mut self, keyword: &str, value: Option<impl Display>) {
+        if let Some(value) = value {
+            self.write_line(format_args!("{keyword} {value}"));
+        }
+    }
+
     /// Writes a statement in whose value keepalived resolves no escapes, with a note if the value needs one.
     pub(super) fn write_literal(&mut self, keyword: &str, value: &str) {
         let quoted = quote_if_needed(value);
