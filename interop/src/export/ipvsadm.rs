@@ -18,27 +18,23 @@ use crate::ipvsadm::listing::{Saved, save};
 
 /// Returns the rules for the IPVS table of a director that holds all VIPs, assuming that all real servers are healthy.
 pub fn export(document: &Document) -> Exported {
-    let mut notes: Vec<String> = document
-        .pools
-        .iter()
-        .filter(|pool| matches!(pool.source, PoolSource::Discovery(_)))
-        .map(|pool| {
-            format!(
+    let mut notes = Vec::new();
+    for pool in &document.pools {
+        if matches!(pool.source, PoolSource::Discovery(_)) {
+            notes.push(format!(
                 "pool {}: its real servers come from service discovery, and are not exported",
                 pool.name
-            )
-        })
-        .collect();
-    let marking_services = document
-        .services
-        .iter()
-        .filter(|service| matches!(service.listen, Listen::Mark { marking: Some(_), .. }));
-    notes.extend(marking_services.map(|service| {
-        format!(
-            "service {}: ipvsadm rules do not mark packets; add firewall rules for that",
-            service.name
-        )
-    }));
+            ));
+        }
+    }
+    for service in &document.services {
+        if matches!(service.listen, Listen::Mark { marking: Some(_), .. }) {
+            notes.push(format!(
+                "service {}: ipvsadm rules do not mark packets; add firewall rules for that",
+                service.name
+            ));
+        }
+    }
     notes.extend(document.services.iter().filter(|it| it.source_nat).map(source_nat_note));
     notes.extend(notrack_note(document));
     let table = table(document);
@@ -88,16 +84,14 @@ pub fn table(document: &Document) -> Table {
     for pool in &mut document.pools {
         pool.new_servers = NewServers::Up;
     }
+    let apply = Apply {
+        document,
+        expected_revision: None,
+        author: String::new(),
+        message: String::new(),
+        unix_ms: 0,
+    };
     // The result can be ignored: a rejected document is not stored, so the planner returns an empty table.
-    let _outcome = state.apply(
-        1,
-        Command::Apply(Apply {
-            document,
-            expected_revision: None,
-            author: String::new(),
-            message: String::new(),
-            unix_ms: 0,
-        }),
-    );
+    let _outcome = state.apply(1, Command::Apply(apply));
     plan_node(&state, NodeId(1), true).table
 }

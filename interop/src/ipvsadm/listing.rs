@@ -114,12 +114,10 @@ impl View {
             | Self::PersistentConnections
             | Self::Tunnels => return None,
         };
-        let columns = numbers.into_iter().enumerate();
-        Some(
-            columns
-                .map(|(column, number)| format_counter(number, exact || column < exact_columns))
-                .collect(),
-        )
+        let format_column = |(column, number): (usize, u64)| {
+            format_counter(number, exact || column < exact_columns)
+        };
+        Some(numbers.into_iter().enumerate().map(format_column).collect())
     }
 }
 

@@ -47,14 +47,12 @@ pub(crate) fn rule(line: &str) -> Rule {
     }
     for word in input {
         if words.last().is_some_and(|option| ENDPOINT_OPTIONS.contains(&option.as_str())) {
-            match resolve_port_name(word) {
-                Some(endpoint) => words.push(endpoint),
-                None => {
-                    return Rule::Named(format!(
-                        "`{word}` is a name, not a number: save the table with `ipvsadm -Sn`"
-                    ));
-                }
-            }
+            let Some(endpoint) = resolve_port_name(word) else {
+                return Rule::Named(format!(
+                    "`{word}` is a name, not a number: save the table with `ipvsadm -Sn`"
+                ));
+            };
+            words.push(endpoint);
         } else {
             words.push(word.to_owned());
         }

@@ -66,11 +66,8 @@ impl Writer {
             ));
         }
         let [gain, loss] = [1, -1].map(|sign| {
-            weights
-                .iter()
-                .filter(|it| it.signum() == sign)
-                .map(magnitude)
-                .fold(0, u8::saturating_add)
+            let of_sign = weights.iter().filter(|it| it.signum() == sign);
+            of_sign.map(magnitude).fold(0, u8::saturating_add)
         });
         let priority = vip.vrrp.priority.max(loss.saturating_add(ranks).saturating_add(1));
         // If both do not fit, the last director must still be above a failing one.

@@ -40,32 +40,21 @@ fn format_user(entry: &Entry) -> String {
         Some(User::First(names)) if names == &DEFAULT_USERS => "root",
         Some(User::First(names)) => names.first().map_or("nobody", String::as_str),
     };
-    [Some(name), entry.group.as_deref()]
-        .into_iter()
-        .flatten()
-        .map(quote_if_needed)
-        .collect::<Vec<_>>()
-        .join(" ")
+    let group = entry.group.as_ref().map(|group| format!(" {}", quote_if_needed(group)));
+    quote_if_needed(name) + &group.unwrap_or_default()
 }
 
 /// Returns a section's `script` entries and its `commands`, the latter with `trailing_args` appended.
 fn collect_section_scripts(section: &Section, trailing_args: &[&str]) -> Entries {
-    let commands = section.commands.iter().map(|(name, words)| {
-        let command = words
-            .iter()
-            .map(String::as_str)
-            .chain(trailing_args.iter().copied())
-            .map(str::to_owned);
-        (
-            name.clone(),
-            Entry {
-                command: Some(command.collect()),
-                user: section.usual.user.clone(),
-                ..Entry::default()
-            },
-        )
-    });
-    commands.chain(section.script.clone()).collect()
+    let mut scripts = section.script.clone();
+    for (name, words) in &section.commands {
+        let mut command = words.clone();
+        command.extend(trailing_args.iter().map(|&word| word.to_owned()));
+        let user = section.usual.user.clone();
+        let entry = Entry { command: Some(command), user, ..Entry::default() };
+        scripts.entry(name.clone()).or_insert(entry);
+    }
+    scripts
 }
 
 /// Returns the tracked scripts, and one for each tracked port, because keepalived cannot track those.
@@ -113,14 +102,10 @@ impl Writer {
     /// Writes the `vrrp_script`, `vrrp_track_process` and `track_file` blocks that instances and real servers refer to.
     pub(super) fn write_track_definitions(&mut self, document: &Document) {
         let track = self.agent_file.track.clone();
-        let resolve_duration =
-            |entry_value: &Option<String>, section_value: &Option<String>, default_secs| {
-                entry_value
-                    .as_ref()
-                    .or(section_value.as_ref())
-                    .and_then(|it| text::parse_duration(it))
-                    .unwrap_or(Duration::from_secs(default_secs))
-            };
+        let resolve_duration = |own: &Option<String>, usual: &Option<String>, default_secs| {
+            let written = own.as_deref().or(usual.as_deref());
+            written.and_then(text::parse_duration).unwrap_or(Duration::from_secs(default_secs))
+        };
         let interval = |entry: &Entry| resolve_duration(&entry.interval, &track.usual.interval, 1);
         let fall_and_rise = |entry: &Entry| {
             [entry.fall.or(track.usual.fall), entry.rise.or(track.usual.rise)]
@@ -145,10 +130,8 @@ impl Writer {
         for (name, entry) in &track.process {
             self.write_block(format_args!("vrrp_track_process {name}"), |out| {
                 let words = entry.process.iter().chain(entry.arguments.iter().flatten());
-                out.write_line(format_args!(
-                    "process {}",
-                    words.map(|it| quote_if_needed(it)).collect::<Vec<_>>().join(" ")
-                ));
+                let words: Vec<String> = words.map(|it| quote_if_needed(it)).collect();
+                out.write_line(format_args!("process {}", words.join(" ")));
                 let [fall, rise] = fall_and_rise(entry).map(|count| {
                     (count > 1).then(|| format_seconds(interval(entry) * (count - 1)))
                 });
@@ -170,12 +153,8 @@ impl Writer {
         self.file_check_paths = checks.filter_map(|check| check.file.clone()).collect();
         self.file_check_paths.sort();
         self.file_check_paths.dedup();
-        let check_files = self
-            .file_check_paths
-            .clone()
-            .into_iter()
-            .enumerate()
-            .map(|(index, path)| (format!("check_{index}"), path));
+        let paths = self.file_check_paths.clone().into_iter();
+        let check_files = paths.enumerate().map(|(index, path)| (format!("check_{index}"), path));
         let tracked_files =
             track.file.iter().map(|(name, it)| (name.clone(), it.path.clone().unwrap_or_default()));
         for (name, path) in tracked_files.chain(check_files) {
@@ -233,10 +212,8 @@ impl Writer {
             self.write_block(format_args!("track_{kind}"), |out| {
                 for (name, entry) in &entries {
                     let name = quote_if_needed(entry.interface.as_ref().unwrap_or(name));
-                    out.write_line(format_args!(
-                        "{name} weight {}",
-                        entry.weight.unwrap_or_default()
-                    ));
+                    let weight = entry.weight.unwrap_or_default();
+                    out.write_line(format_args!("{name} weight {weight}"));
                 }
             });
         }
@@ -269,11 +246,8 @@ impl Writer {
                 ("{instance}", &instance),
                 ("{priority}", &priority),
             ];
-            self.write_notify_script(
-                &format!("notify_{state}"),
-                per_state_scripts.iter().filter(|it| runs_in_state(it, state)),
-                &substitutions,
-            );
+            let scripts = per_state_scripts.iter().filter(|it| runs_in_state(it, state));
+            self.write_notify_script(&format!("notify_{state}"), scripts, &substitutions);
         }
     }
 
@@ -299,11 +273,8 @@ impl Writer {
             self.agent_file.notify.script.values().filter(is_for_server).cloned().collect();
         for state in ["up", "down"] {
             let substitutions = [("{state}", &*state.to_uppercase())];
-            self.write_notify_script(
-                &format!("{prefix}_{state}"),
-                scripts.iter().filter(|it| runs_in_state(it, state)),
-                &substitutions,
-            );
+            let in_state = scripts.iter().filter(|it| runs_in_state(it, state));
+            self.write_notify_script(&format!("{prefix}_{state}"), in_state, &substitutions);
         }
     }
 

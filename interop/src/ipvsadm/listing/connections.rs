@@ -21,26 +21,21 @@ pub fn connections<'a>(
 
 fn format_connection(connection: &IpvsConnection, show_engines: bool) -> String {
     let seconds = connection.expires_seconds;
-    let mut text = format!(
-        "{:<3} {:<6} {:<11} {:<18} {:<18} {}",
+    let mut destination =
+        format_endpoint(&connection.destination_address, connection.destination_port);
+    // The destination is padded only if the engine columns follow, which requires engine data.
+    if show_engines && !connection.engine_data.is_empty() {
+        destination =
+            format!("{destination:<16} {:<18} {}", connection.engine, connection.engine_data);
+    }
+    format!(
+        "{:<3} {:<6} {:<11} {:<18} {:<18} {destination}\n",
         connection.protocol,
         format!("{:02}:{:02}", seconds / 60, seconds % 60),
         connection.state,
         format_endpoint(&connection.client_address, connection.client_port),
-        format_endpoint(&connection.virtual_address, connection.virtual_port),
-        {
-            let destination =
-                format_endpoint(&connection.destination_address, connection.destination_port);
-            // The destination is padded only if the engine columns follow, which requires engine data.
-            if show_engines && !connection.engine_data.is_empty() {
-                format!("{destination:<16} {:<18} {}", connection.engine, connection.engine_data)
-            } else {
-                destination
-            }
-        },
-    );
-    text.push('\n');
-    text
+        format_endpoint(&connection.virtual_address, connection.virtual_port)
+    )
 }
 
 #[cfg(test)]
