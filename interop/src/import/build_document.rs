@@ -202,14 +202,11 @@ fn build_vips_and_services(
         {
             let mut vrrp = group.vrrp.clone();
             if index > 0 {
-                vrrp.vrid = find_free_vrid(&groups_with_vrids, group.advert_interface(), vrrp.vrid);
+                let interface = group.advert_interface();
+                vrrp.vrid = find_free_vrid(&groups_with_vrids, interface, vrrp.vrid);
                 // Only the VRID matters here; a copy of all addresses for each part would be quadratic.
-                groups_with_vrids.push(Group::with_defaults(
-                    &group.name,
-                    group.advert_interface(),
-                    vrrp.vrid,
-                    group.origin,
-                ));
+                let part = Group::with_defaults(&group.name, interface, vrrp.vrid, group.origin);
+                groups_with_vrids.push(part);
                 report.remark(format!(
                     "{}: too many addresses for one VIP group; {} of them were moved to a new group with VRID {}, which no other router on that network may use",
                     group.name,

@@ -31,6 +31,7 @@ pub use lex::without_comment;
 pub use preprocess::{Files, Text};
 
 use super::Import;
+use super::behaviour_differences::{conflicting_preferences_remarks, surplus_directors_remark};
 use super::build_document::{ImportSettings, assemble};
 use super::ldirectord;
 use super::report::{Outcome, Place, Report};
@@ -86,29 +87,18 @@ pub fn import(
     report.errors.extend(preprocessor_report.errors);
     report.differs |= preprocessor_report.differs;
     lost_services::report_errors(&trees, &outcomes, &mut report);
+    let top_level = BlockContent::Keywords(Context::Top);
     for nodes in &trees {
-        report_statements(
-            nodes,
-            BlockContent::Keywords(Context::Top),
-            None,
-            None,
-            &outcomes,
-            &mut report,
-        );
+        report_statements(nodes, top_level, None, None, &outcomes, &mut report);
     }
     report.sort_lines(&file_order);
     report.prepend_correction_summary();
-    let differences = outcomes
-        .behaviour_changes()
-        .into_iter()
-        .map(|(id, note)| format!("{}: {note}", positions.describe(id)));
-    report.prepend_behaviour_differences(
-        super::behaviour_differences::conflicting_preferences_remarks(&document)
-            .into_iter()
-            .chain(super::behaviour_differences::surplus_directors_remark(&document, sources.len()))
-            .chain(differences)
-            .collect(),
-    );
+    let mut differences = conflicting_preferences_remarks(&document);
+    differences.extend(surplus_directors_remark(&document, sources.len()));
+    for (id, note) in outcomes.behaviour_changes() {
+        differences.push(format!("{}: {note}", positions.describe(id)));
+    }
+    report.prepend_behaviour_differences(differences);
     report.prepend_loss_summary();
     Import { document, report, agents }
 }

@@ -109,13 +109,11 @@ impl BuiltDocument {
             addresses.clear();
         }
         let base_name = service_name(&vip.name, &entry.service);
+        let name =
+            object_names::unique_name(&base_name, "service", &mut builder_index.service_names);
         self.service_statement_ids.push(statement_ids);
         self.document.services.push(Service {
-            name: object_names::unique_name(
-                &base_name,
-                "service",
-                &mut builder_index.service_names,
-            ),
+            name,
             vip: vip.name.clone(),
             addresses,
             pool: self.document.pools[pool_index].name.clone(),
@@ -169,11 +167,8 @@ impl BuiltDocument {
             }
             service_indexes.insert(key, self.service_statement_ids.len());
             let addresses = vip.served().filter(|it| it.is_ipv6() == entry.ipv6).collect();
-            self.add_service(
-                &vip,
-                PendingService { entry, pool_index, addresses, statement_ids },
-                builder_index,
-            );
+            let pending = PendingService { entry, pool_index, addresses, statement_ids };
+            self.add_service(&vip, pending, builder_index);
         }
     }
 
@@ -187,12 +182,8 @@ impl BuiltDocument {
         let mut pool = entry.pool.clone();
         if let (Some(sorry), Some((real_server, origin))) = (&mut pool.sorry, &entry.sorry) {
             let sorry_pool = Pool::new("", vec![*real_server]);
-            let sorry_index = self.find_or_add_pool(
-                sorry_pool,
-                &[*origin],
-                &format!("{base_name}-sorry"),
-                builder_index,
-            );
+            let name = format!("{base_name}-sorry");
+            let sorry_index = self.find_or_add_pool(sorry_pool, &[*origin], &name, builder_index);
             sorry.pool = Some(self.document.pools[sorry_index].name.clone());
         }
         self.find_or_add_pool(pool, &entry.real_servers, base_name, builder_index)

@@ -67,19 +67,17 @@ pub(super) fn parse_fault_target(path: &str) -> Option<FaultTarget> {
         index.parse().ok()
     };
     match list {
-        "vips" => {
-            let address =
-                nested_index(".addresses[").map(|position| FaultTarget::Address(index, position));
-            let excluded = || {
-                nested_index(".excluded[").map(|position| FaultTarget::Excluded(index, position))
-            };
-            address.or_else(excluded).or(Some(FaultTarget::Vip(index)))
+        "vips" if let Some(at) = nested_index(".addresses[") => {
+            Some(FaultTarget::Address(index, at))
         }
-        "pools" => {
-            Some(nested_index(".real_servers[").map_or(FaultTarget::Pool(index), |position| {
-                FaultTarget::RealServer(index, position)
-            }))
+        "vips" if let Some(at) = nested_index(".excluded[") => {
+            Some(FaultTarget::Excluded(index, at))
         }
+        "vips" => Some(FaultTarget::Vip(index)),
+        "pools" if let Some(at) = nested_index(".real_servers[") => {
+            Some(FaultTarget::RealServer(index, at))
+        }
+        "pools" => Some(FaultTarget::Pool(index)),
         "services" => Some(FaultTarget::Service(index)),
         _ => None,
     }
@@ -141,20 +139,16 @@ impl BuiltDocument {
                 group.excluded -= 1;
                 let removed = group.addresses.remove(index);
                 let name = group.name.clone();
-                report_skipped(
-                    &[self.vip_statement_ids[vip].address_statement_ids.remove(index)],
-                    "address",
-                );
+                let origin = self.vip_statement_ids[vip].address_statement_ids.remove(index);
+                report_skipped(&[origin], "address");
                 self.remove_address_from_services(&name, removed, &reason, outcomes);
             }
             FaultTarget::Address(vip, index) => {
                 let group = &mut self.document.vips[vip];
                 let removed = group.addresses.remove(index);
                 let (name, is_now_empty) = (group.name.clone(), group.addresses.is_empty());
-                report_skipped(
-                    &[self.vip_statement_ids[vip].address_statement_ids.remove(index)],
-                    "address",
-                );
+                let origin = self.vip_statement_ids[vip].address_statement_ids.remove(index);
+                report_skipped(&[origin], "address");
                 if is_now_empty {
                     self.document.vips.remove(vip);
                     let origin = self.vip_statement_ids.remove(vip);

@@ -99,19 +99,16 @@ impl ScriptExpander<'_> {
             let (body, rest) = lines.split_at(end.unwrap_or(0));
             lines = rest;
             let list = list.strip_suffix("do").unwrap_or(list).trim().trim_end_matches(';');
-            let values: Vec<Option<String>> =
-                match self.expand_variables(list).filter(|_| end.is_some()) {
-                    Some(words) => words.split_whitespace().map(|it| Some(it.to_owned())).collect(),
-                    None => {
-                        self.outcomes.mark_unsupported(
-                        number,
-                        format!(
-                            "this list needs a shell to expand: write it out, or {RUN_SCRIPT_HINT}"
-                        ),
-                    );
-                        vec![None]
-                    }
-                };
+            let values = if let Some(words) = self.expand_variables(list).filter(|_| end.is_some())
+            {
+                words.split_whitespace().map(|it| Some(it.to_owned())).collect()
+            } else {
+                let note = format!(
+                    "this list needs a shell to expand: write it out, or {RUN_SCRIPT_HINT}"
+                );
+                self.outcomes.mark_unsupported(number, note);
+                vec![None]
+            };
             for value in values {
                 self.variables.insert(name.trim().to_owned(), value);
                 self.process_lines(body, depth + 1);

@@ -32,14 +32,9 @@ pub(super) fn keep_prefixes(
     for vip in &mut document.vips {
         let is_foreign = |subnet: &IpNet| !own_addresses.iter().any(|it| subnet.contains(it));
         let uplink = ipv4_subnets(vip).filter(is_foreign).find_map(|subnet| {
-            Some((
-                subnet,
-                gateways
-                    .iter()
-                    .filter(|(it, _)| subnet.contains(it))
-                    .min_by_key(|(_, it)| it.item.table != MAIN_TABLE)?
-                    .1,
-            ))
+            let in_subnet = gateways.iter().filter(|(it, _)| subnet.contains(it));
+            let &(_, route) = in_subnet.min_by_key(|(_, it)| it.item.table != MAIN_TABLE)?;
+            Some((subnet, route))
         });
         match uplink.filter(|_| vip.attach == Attach::Responder) {
             // Another table usually only routes the VIP's own replies.

@@ -19,21 +19,15 @@ use crate::import::statement_results::Outcomes;
 pub(super) fn name_check_scripts(directors: &mut [DirectorConfig]) -> Entries {
     let (mut names, mut used_names) =
         (BTreeMap::<Entry, String>::new(), object_names::UsedNames::new());
-    let real_servers = directors
-        .iter_mut()
-        .flat_map(|it| &mut it.virtual_servers)
-        .flat_map(|it| &mut it.real_servers);
-    for real_server in real_servers {
+    let servers = directors.iter_mut().flat_map(|it| &mut it.virtual_servers);
+    for real_server in servers.flat_map(|it| &mut it.real_servers) {
         for check in &mut real_server.checks {
             let Some(mut script) = check.script.clone() else { continue };
             let port = check.settings.port.or(real_server.port).map(|port| port.to_string());
             insert_placeholders(&mut script, &real_server.address.to_string(), port.as_deref());
             let program = script.command.iter().flatten().next().cloned().unwrap_or_default();
-            let stem = program
-                .rsplit('/')
-                .next()
-                .and_then(|file| file.split('.').next())
-                .unwrap_or_default();
+            let file_name = program.rsplit('/').next().unwrap_or_default();
+            let stem = file_name.split('.').next().unwrap_or_default();
             let name = names
                 .entry(script)
                 .or_insert_with(|| object_names::unique_name(stem, "check", &mut used_names));
@@ -79,18 +73,13 @@ pub(super) fn track_local_real_servers(
     }
     candidates.retain(|_, servers| servers.len() == directors.len() && servers.len() > 1);
     for key in candidates.into_keys() {
-        let find_index = |director: &DirectorConfig| {
-            director
-                .virtual_servers
-                .iter()
-                .position(|it| sole_real_server(it).is_some() && service_key(it) == key)
-        };
+        let is_replaced =
+            |it: &VirtualServerConfig| sole_real_server(it).is_some() && service_key(it) == key;
         for (director, nodes) in directors.iter_mut().zip(trees) {
-            let Some(server) =
-                find_index(director).map(|index| director.virtual_servers.remove(index))
-            else {
+            let Some(index) = director.virtual_servers.iter().position(is_replaced) else {
                 continue;
             };
+            let server = director.virtual_servers.remove(index);
             let Some((vip, address, port)) = sole_real_server(&server) else { continue };
             let reason = format!(
                 "each file has a different single real server on port {port}, assumed to be the director itself: no \
@@ -162,12 +151,9 @@ pub(super) fn build_agent_files(
     document: &Document,
     outcomes: &mut Outcomes,
 ) -> Vec<(String, AgentFile)> {
-    let used_commands: BTreeSet<&String> = document
-        .pools
-        .iter()
-        .flat_map(|pool| &pool.checks)
-        .filter_map(|check| check.command.as_ref())
-        .collect();
+    let pool_checks = document.pools.iter().flat_map(|pool| &pool.checks);
+    let used_commands: BTreeSet<&String> =
+        pool_checks.filter_map(|check| check.command.as_ref()).collect();
     let mut checks = Section { script: checks.clone(), ..Section::default() };
     checks.script.retain(|name, _| used_commands.contains(name));
     // The VRRP priority is needed only for tracking weights and for notify scripts, which get it as an argument.
@@ -203,21 +189,14 @@ pub(super) fn build_agent_files(
 
 fn build_notify_section(director: &DirectorConfig, document: &Document) -> Section {
     let group = |instance: &VrrpInstance| Some(find_vip_group(instance, document)?.name.clone());
-    let (mut section, mut used_names) = (
-        Section { fifo: director.notify_fifo.clone(), ..Section::default() },
-        object_names::UsedNames::new(),
-    );
+    let mut section = Section { fifo: director.notify_fifo.clone(), ..Section::default() };
+    let mut used_names = object_names::UsedNames::new();
     for notify in &director.notify_scripts {
-        let vip = director
-            .instances
-            .iter()
-            .find(|it| Some(it.statement_id) == notify.instance_statement_id)
-            .and_then(group);
+        let is_owner = |it: &&VrrpInstance| Some(it.statement_id) == notify.instance_statement_id;
+        let vip = director.instances.iter().find(is_owner).and_then(group);
         if vip.is_some() == notify.instance_statement_id.is_some() {
-            section.script.insert(
-                object_names::unique_name(&notify.name_hint, "notify", &mut used_names),
-                Entry { vip, ..notify.agent_config_entry.clone() },
-            );
+            let name = object_names::unique_name(&notify.name_hint, "notify", &mut used_names);
+            section.script.insert(name, Entry { vip, ..notify.agent_config_entry.clone() });
         }
     }
     section.down_at_stop =

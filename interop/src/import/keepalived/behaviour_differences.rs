@@ -86,11 +86,8 @@ pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Docume
         ));
     }
     remarks.extend(check_differences::remarks(document));
-    let guessed_names: Vec<&String> = directors
-        .iter()
-        .filter(|it| it.is_name_guessed)
-        .filter_map(|it| it.name.as_ref())
-        .collect();
+    let guessed = directors.iter().filter(|it| it.is_name_guessed);
+    let guessed_names: Vec<&String> = guessed.filter_map(|it| it.name.as_ref()).collect();
     if !guessed_names.is_empty() {
         remarks.push(format!(
             "`vips[].preference` uses names from router_id: {}; if the nodes have other names, use --node NAME=FILE",

@@ -108,11 +108,8 @@ pub(super) fn parse_director_config(
                 director.instances.extend(instance);
             }
             "virtual_server" => {
-                director.virtual_servers.extend(virtual_server::parse_virtual_server(
-                    node,
-                    &mut groups,
-                    outcomes,
-                ));
+                let server = virtual_server::parse_virtual_server(node, &mut groups, outcomes);
+                director.virtual_servers.extend(server);
             }
             // Other statements are handled below, or keep their keyword's default outcome.
             _ => {}

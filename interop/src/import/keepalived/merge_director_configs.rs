@@ -317,13 +317,11 @@ fn merge_instance(
     if let (Peers::Unicast(this_value), Peers::Unicast(merged_value)) =
         (&instance.vrrp.peers, &mut merged.vrrp.peers)
     {
-        merged_value.extend(
-            this_value
-                .iter()
-                .filter(|peer| !merged_value.contains(peer))
-                .copied()
-                .collect::<Vec<_>>(),
-        );
+        for peer in this_value {
+            if !merged_value.contains(peer) {
+                merged_value.push(*peer);
+            }
+        }
     }
     for address in &instance.addresses {
         let is_present = merged.addresses.iter().any(|other| other.address == address.address);

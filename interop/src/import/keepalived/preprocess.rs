@@ -145,11 +145,8 @@ impl<'a> Reader<'a> {
             ),
         ];
         if let Some((_, max, unit)) = limits.into_iter().find(|(used, max, _)| used > max) {
-            self.stop_reading(
-                place,
-                line,
-                &format!("the configuration has more than {max} {unit}"),
-            );
+            let reason = format!("the configuration has more than {max} {unit}");
+            self.stop_reading(place, line, &reason);
         }
         self.is_stopped
     }
@@ -274,11 +271,8 @@ impl<'a> Reader<'a> {
     ) {
         self.line_count += 1;
         if depth > MAX_NESTING_DEPTH {
-            self.stop_reading(
-                &place,
-                &line,
-                "parameter definitions are recursive or nested too deeply",
-            );
+            let reason = "parameter definitions are recursive or nested too deeply";
+            self.stop_reading(&place, &line, reason);
         }
         for _ in 0..MAX_SUBSTITUTIONS_PER_LINE {
             if self.should_stop(&place, &line) {
@@ -316,12 +310,8 @@ impl<'a> Reader<'a> {
                         let text = format!("{before}{body}{after}").trim().to_owned();
                         self.expanded_bytes += text.len() + 1;
                         if !text.is_empty() {
-                            self.expand_line(
-                                file,
-                                Place::new(&source_file, number),
-                                text,
-                                depth + 1,
-                            );
+                            let place = Place::new(&source_file, number);
+                            self.expand_line(file, place, text, depth + 1);
                         }
                     }
                     return;
@@ -375,12 +365,8 @@ impl<'a> Reader<'a> {
             return None;
         };
         if (id == wanted_id) == is_negated {
-            self.report.add(
-                place.clone(),
-                line,
-                Outcome::Idle,
-                format!("does not apply to director {id}"),
-            );
+            let reason = format!("does not apply to director {id}");
+            self.report.add(place.clone(), line, Outcome::Idle, reason);
             return None;
         }
         Some(rest.trim().to_owned())

@@ -55,10 +55,8 @@ fn add_advert_source(
             changed.vrrp.sources.push(source);
         }
         let trial = Document { vips: vec![changed.clone()], ..Document::default() };
-        match faults(&trial)
-            .into_iter()
-            .find(|fault| fault.path.starts_with("vips[0].vrrp.sources"))
-        {
+        let mut faults = faults(&trial).into_iter();
+        match faults.find(|fault| fault.path.starts_with("vips[0].vrrp.sources")) {
             Some(fault) => result = result.map_err(|_| fault.message),
             None => (*vip, result) = (changed, Ok(())),
         }

@@ -25,11 +25,7 @@ const DEFAULT_PERSISTENCE_TIMEOUT: Duration = Duration::from_secs(360);
 pub(super) fn build_entries(server: &VirtualServerConfig, outcomes: &mut Outcomes) -> Vec<Entry> {
     let template = service_template(server, outcomes);
     let listens = server.listen_targets.iter();
-    listens
-        .map(|&(listen, listen_origin)| {
-            build_entry(server, listen, listen_origin, &template, outcomes)
-        })
-        .collect()
+    listens.map(|&(listen, id)| build_entry(server, listen, id, &template, outcomes)).collect()
 }
 
 /// Returns the settings that all services of a virtual server share.
@@ -44,14 +40,11 @@ fn service_template(server: &VirtualServerConfig, outcomes: &mut Outcomes) -> Se
     });
     let mut flags = BTreeSet::new();
     for (name, origin) in &server.scheduler_flags {
-        match find_scheduler_flag(name, scheduler) {
-            Some(flag) => {
-                flags.insert(flag);
-            }
-            None => {
-                let reason = format!("not a flag of scheduler {}: skipped", scheduler.name());
-                outcomes.mark_changed(*origin, reason);
-            }
+        if let Some(flag) = find_scheduler_flag(name, scheduler) {
+            flags.insert(flag);
+        } else {
+            let reason = format!("not a flag of scheduler {}: skipped", scheduler.name());
+            outcomes.mark_changed(*origin, reason);
         }
     }
     Service {

@@ -49,18 +49,12 @@ impl MailSettings {
                     );
                 } else if let Some((server, id)) = text() {
                     let port = port.and_then(Result::ok).map(NonZeroU16::get);
-                    match mail_server(&server) {
-                        Some((host, embedded_port)) => {
-                            self.server = Some(SmtpServer {
-                                host,
-                                port: port.or(embedded_port),
-                                statement_id: id,
-                            });
-                        }
-                        None => {
-                            outcomes.mark_invalid(id, format!("`{server}` is not a mail server"));
-                        }
-                    }
+                    let Some((host, embedded_port)) = mail_server(&server) else {
+                        return outcomes
+                            .mark_invalid(id, format!("`{server}` is not a mail server"));
+                    };
+                    let port = port.or(embedded_port);
+                    self.server = Some(SmtpServer { host, port, statement_id: id });
                 }
             }
             "smtp_helo_name" => self.helo_name = text(),

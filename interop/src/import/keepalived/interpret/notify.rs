@@ -58,11 +58,9 @@ pub(super) fn parse_instance_scripts(
                     }
                     Some(_) | None => None,
                 };
+                let suffix = node.keyword().trim_start_matches("notify");
                 scripts.extend(entry.map(|entry| NotifyScript {
-                    name_hint: format!(
-                        "{owner_name}{}",
-                        node.keyword().trim_start_matches("notify")
-                    ),
+                    name_hint: format!("{owner_name}{suffix}"),
                     instance_statement_id: Some(instance.statement_id),
                     agent_config_entry: script::with_default_user(entry, blocks.script_user),
                 }));

@@ -128,11 +128,8 @@ fn parse_route(words: &[String]) -> Result<VipRoute, String> {
         match word {
             "via" | "gw" => {
                 let first = next_value()?;
-                route.via = Some(parse_value(if first.starts_with("inet") {
-                    next_value()?
-                } else {
-                    first
-                })?);
+                let gateway = if first.starts_with("inet") { next_value()? } else { first };
+                route.via = Some(parse_value(gateway)?);
             }
             "dev" | "oif" => route.interface = Some(next_value()?.to_owned()),
             "src" => route.source = Some(parse_value(next_value()?)?),
@@ -146,9 +143,7 @@ fn parse_route(words: &[String]) -> Result<VipRoute, String> {
             "to" | "unicast" | "inet" | "add" | "prepend" | "replace" | "no_track" => {}
             "default" | "any" | "all" => to = Some(None),
             "default6" => (to, ipv6) = (Some(None), true),
-            _ if to.is_none() && parse_network(word).is_ok() => {
-                to = Some(Some(parse_network(word)?));
-            }
+            _ if let (None, Ok(network)) = (to, parse_network(word)) => to = Some(Some(network)),
             _ => return Err(format!("`{word}` is not supported in a route")),
         }
     }

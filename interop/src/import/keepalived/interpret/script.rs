@@ -22,10 +22,8 @@ pub(super) fn parse_command(
         outcomes.mark_invalid(node.id, "missing value");
         return None;
     };
-    if ["{address}", "{port}", "{instance}", "{state}", "{priority}"]
-        .iter()
-        .any(|it| line.contains(it))
-    {
+    let placeholders = ["{address}", "{port}", "{instance}", "{state}", "{priority}"];
+    if placeholders.iter().any(|it| line.contains(it)) {
         outcomes.mark_unsupported(
             node.id,
             "it contains text that `agent.toml` treats as a placeholder: move it into a script file",
@@ -163,10 +161,8 @@ pub(super) fn split_command_line(line: &str) -> (Vec<String>, bool) {
             || word.ends_with(';')
             || ["<", ">", "2>", "&>", "$(", "`"].iter().any(|start| word.starts_with(start))
     };
-    let starts_with_builtin = masked
-        .split_whitespace()
-        .next()
-        .is_some_and(|first| ["!", "exit", "exec"].contains(&first));
+    let starts_with_builtin =
+        matches!(masked.split_whitespace().next(), Some("!" | "exit" | "exec"));
     (words, starts_with_builtin || masked.split_whitespace().any(is_shell_syntax))
 }
 

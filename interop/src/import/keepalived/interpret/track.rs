@@ -54,11 +54,8 @@ impl<'a> TopLevelBlocks<'a> {
                 ),
             );
         }
-        if block
-            .child("init_file")
-            .and_then(|it| it.value(1))
-            .is_some_and(|it| !["0", "overwrite"].contains(&it))
-        {
+        let initial_value = block.child("init_file").and_then(|it| it.value(1));
+        if initial_value.is_some_and(|it| !["0", "overwrite"].contains(&it)) {
             outcomes.mark_behaviour_change(
                 block.id,
                 format!("{path} is not initialised: while it is absent, its value is 0"),
@@ -290,11 +287,8 @@ fn parse_track_process(block: &Node, outcomes: &mut Outcomes) -> Option<Entry> {
         return None;
     };
     let mut read_delay_ms = |keyword| {
-        block
-            .child(keyword)
-            .or(block.child("delay"))
-            .and_then(|node| value::parse_timer(node, outcomes))
-            .map_or(0, |it| it.as_millis())
+        let node = block.child(keyword).or(block.child("delay"));
+        node.and_then(|node| value::parse_timer(node, outcomes)).map_or(0, |it| it.as_millis())
     };
     let timing = polling_entry(read_delay_ms("terminate_delay"), read_delay_ms("fork_delay"));
     let mut read_count =

@@ -176,13 +176,11 @@ fn address_from_bits(number: u128, same_family_as: IpAddr) -> Option<IpAddr> {
 /// Parses an optional port, which defaults to 0. Reports an invalid port and returns `None`.
 pub(super) fn parse_port(text: Option<&str>, id: usize, outcomes: &mut Outcomes) -> Option<u16> {
     let Some(text) = text else { return Some(0) };
-    match text.parse() {
-        Ok(port) => Some(port),
-        Err(_) => {
-            outcomes.mark_invalid(id, format!("invalid port `{text}`"));
-            None
-        }
+    let port = text.parse().ok();
+    if port.is_none() {
+        outcomes.mark_invalid(id, format!("invalid port `{text}`"));
     }
+    port
 }
 
 #[cfg(test)]

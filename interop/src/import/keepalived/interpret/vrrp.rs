@@ -154,14 +154,9 @@ pub(super) fn parse_instance(
             }
             "virtual_ipaddress" | "virtual_ipaddress_excluded" => {
                 let excluded = node.keyword() == "virtual_ipaddress_excluded";
+                let interface = interface.as_deref();
                 addresses.extend(node.children.iter().filter_map(|line| {
-                    parse_virtual_address(
-                        line,
-                        interface.as_deref(),
-                        excluded,
-                        virtual_mac,
-                        outcomes,
-                    )
+                    parse_virtual_address(line, interface, excluded, virtual_mac, outcomes)
                 }));
             }
             _ => {}
@@ -337,10 +332,8 @@ fn parse_virtual_address(
     };
     let mut notes = Vec::new();
     let host_prefix_len = if address.is_ipv4() { 32 } else { 128 };
-    let Some(prefix) = prefix
-        .map_or(Some(host_prefix_len), |it| it.parse::<u8>().ok())
-        .filter(|it| *it <= host_prefix_len)
-    else {
+    let prefix = prefix.map_or(Some(host_prefix_len), |it| it.parse::<u8>().ok());
+    let Some(prefix) = prefix.filter(|it| *it <= host_prefix_len) else {
         outcomes.mark_invalid(
             line.id,
             format!("invalid prefix length: expected 0 to {host_prefix_len}"),
