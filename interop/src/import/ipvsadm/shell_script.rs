@@ -137,10 +137,8 @@ impl ScriptExpander<'_> {
                 self.numbered_rules.push((number, line.to_owned()));
             }
             None if first_word.starts_with('$') || first_word.ends_with("ipvsadm") => {
-                self.outcomes.mark_unsupported(
-                    number,
-                    format!("a value in it needs a shell to expand: {RUN_SCRIPT_HINT}"),
-                );
+                let note = format!("a value in it needs a shell to expand: {RUN_SCRIPT_HINT}");
+                self.outcomes.mark_unsupported(number, note);
             }
             Some(_) | None if self.variables.is_empty() => {
                 self.numbered_rules.push((number, line.to_owned()));

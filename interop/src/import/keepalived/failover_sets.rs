@@ -108,10 +108,8 @@ fn report_missing_instance(instance: &VrrpInstance, are_all_named: bool, outcome
     } else {
         "`vips[].directors` needs names, from --node NAME=FILE"
     };
-    outcomes.mark_behaviour_change(
-        instance.statement_id,
-        format!("directors whose files lack {} may hold it too: {reason}", instance.name),
-    );
+    let note = format!("directors whose files lack {} may hold it too: {reason}", instance.name);
+    outcomes.mark_behaviour_change(instance.statement_id, note);
 }
 
 /// Returns the indexes of a group's directors, highest priority first. With `uses_state`, `state MASTER` wins a tie.
@@ -198,13 +196,11 @@ impl Sets<'_> {
     fn merge(&mut self, first: usize, second: usize, reason: &str, outcomes: &mut Outcomes) {
         if self.partition.join(first, second) {
             let [earlier, later] = [first.min(second), first.max(second)].map(|it| &self.units[it]);
-            outcomes.mark_behaviour_change(
-                later.statement_id,
-                format!(
-                    "keepalived moved {} and {} independently, but now they move together: {reason}",
-                    earlier.name, later.name
-                ),
+            let note = format!(
+                "keepalived moved {} and {} independently, but now they move together: {reason}",
+                earlier.name, later.name
             );
+            outcomes.mark_behaviour_change(later.statement_id, note);
         }
     }
 

@@ -195,10 +195,8 @@ fn parse_notify_fifo(node: &Node, director: &mut DirectorConfig, outcomes: &mut 
             .mark_unsupported(node.id, "`notify.fifo` must be one absolute path outside /tmp");
     };
     if node.keyword() != "notify_fifo" || node.value(2).is_some() {
-        outcomes.mark_behaviour_change(
-            node.id,
-            "the FIFO gets both VRRP and LVS events, and only root can read it",
-        );
+        let note = "the FIFO gets both VRRP and LVS events, and only root can read it";
+        outcomes.mark_behaviour_change(node.id, note);
     }
     director.notify_fifo = Some(path.to_owned());
 }
@@ -237,10 +235,8 @@ fn parse_lvs_timeouts(node: &Node, outcomes: &mut Outcomes) -> Option<Timeouts> 
     let mut words = node.words.iter().skip(1);
     while let Some(word) = words.next() {
         let Some(seconds) = words.next().and_then(|text| text.parse::<u32>().ok()) else {
-            outcomes.mark_invalid(
-                node.id,
-                format!("expected a whole number of seconds after `{word}`"),
-            );
+            let note = format!("expected a whole number of seconds after `{word}`");
+            outcomes.mark_invalid(node.id, note);
             return None;
         };
         match word.as_str() {
@@ -248,10 +244,8 @@ fn parse_lvs_timeouts(node: &Node, outcomes: &mut Outcomes) -> Option<Timeouts> 
             "tcpfin" => timeouts.tcp_fin = Some(seconds),
             "udp" => timeouts.udp = Some(seconds),
             other => {
-                outcomes.mark_invalid(
-                    node.id,
-                    format!("unknown timeout `{other}`: expected tcp, tcpfin or udp"),
-                );
+                let note = format!("unknown timeout `{other}`: expected tcp, tcpfin or udp");
+                outcomes.mark_invalid(node.id, note);
                 return None;
             }
         }

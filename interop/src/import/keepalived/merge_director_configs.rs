@@ -138,10 +138,8 @@ fn derive_failback(
     if let Some((_, other)) =
         candidates.find(|(other, _)| other.preempt_delay != first.preempt_delay)
     {
-        outcomes.mark_behaviour_change(
-            other.instance.statement_id,
-            "instances differ in preemption; `fleet.failback` follows the first",
-        );
+        let note = "instances differ in preemption; `fleet.failback` follows the first";
+        outcomes.mark_behaviour_change(other.instance.statement_id, note);
     }
     if first.preempt_delay.is_some()
         && group.members.len() > 1
@@ -302,12 +300,10 @@ fn merge_instance(
         )
     };
     if routing_of(instance) != routing_of(merged) {
-        outcomes.mark_behaviour_change(
-            instance.statement_id,
-            format!(
-                "routes, rules or use_vmac differ from those at {first_position}, which are used"
-            ),
+        let note = format!(
+            "routes, rules or use_vmac differ from those at {first_position}, which are used"
         );
+        outcomes.mark_behaviour_change(instance.statement_id, note);
     }
     if instance.vrrp.auth != merged.vrrp.auth {
         differences.push(format!(
@@ -326,12 +322,10 @@ fn merge_instance(
     for address in &instance.addresses {
         let is_present = merged.addresses.iter().any(|other| other.address == address.address);
         if !is_present {
-            outcomes.mark_changed(
-                address.statement_id,
-                format!(
-                    "missing from the same vrrp_instance at {first_position}: added to the merged VIP group"
-                ),
+            let note = format!(
+                "missing from the same vrrp_instance at {first_position}: added to the merged VIP group"
             );
+            outcomes.mark_changed(address.statement_id, note);
             merged.addresses.push(address.clone());
         }
     }

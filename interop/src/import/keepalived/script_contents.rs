@@ -96,10 +96,8 @@ impl Scripts<'_> {
             let script = self.read(&path);
             if script.stops_keepalived {
                 let reason = format!("{path} stops keepalived, which moves no VIP of the fleet");
-                outcomes.mark_behaviour_change(
-                    node.id,
-                    format!("{reason}: {}", stop_replacement(node)),
-                );
+                let note = format!("{reason}: {}", stop_replacement(node));
+                outcomes.mark_behaviour_change(node.id, note);
             }
             command.changes_table |= script.changes_table;
             // The address may come from an argument, a variable or another file.
@@ -115,13 +113,11 @@ impl Scripts<'_> {
             );
         }
         if let Some(vip) = command.vip.filter(|_| command.changes_addresses) {
-            outcomes.mark_behaviour_change(
-                node.id,
-                format!(
-                    "the script adds or deletes {vip}, which the agent manages and restores: remove that command. \
-                     To withdraw a route instead, use --vip-routed and `routed.unserved: withdraw`"
-                ),
+            let note = format!(
+                "the script adds or deletes {vip}, which the agent manages and restores: remove that command. \
+                 To withdraw a route instead, use --vip-routed and `routed.unserved: withdraw`"
             );
+            outcomes.mark_behaviour_change(node.id, note);
         }
     }
 

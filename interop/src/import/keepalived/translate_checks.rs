@@ -28,10 +28,8 @@ pub(super) fn translate_checks(
                 continue;
             };
             if translated.kind.has_port() && translated.port.is_none() && has_no_port {
-                outcomes.mark_unsupported(
-                    check.statement_id,
-                    "a health check needs a port (connect_port): skipped",
-                );
+                let note = "a health check needs a port (connect_port): skipped";
+                outcomes.mark_unsupported(check.statement_id, note);
             } else if server_checks.contains(&translated) {
                 outcomes.mark_not_needed(check.statement_id, "duplicate of another health check");
             } else if server_checks.len() == MAX_CHECKS_PER_REAL_SERVER {
@@ -74,19 +72,15 @@ fn translate_check(
         let clamped = (*duration).clamp(*range.start(), *range.end());
         if clamped != *duration {
             let [original, clamped] = [*duration, clamped].map(text::duration);
-            outcomes.mark_changed(
-                check.statement_id,
-                format!("{keyword} {original} was changed to {clamped}"),
-            );
+            let note = format!("{keyword} {original} was changed to {clamped}");
+            outcomes.mark_changed(check.statement_id, note);
         }
         *duration = clamped;
     }
     let max_retries = u32::try_from(*limits::RETRIES.end()).unwrap_or(u32::MAX);
     if settings.retries > max_retries {
-        outcomes.mark_changed(
-            check.statement_id,
-            format!("retry {} was limited to {max_retries}", settings.retries),
-        );
+        let note = format!("retry {} was limited to {max_retries}", settings.retries);
+        outcomes.mark_changed(check.statement_id, note);
         settings.retries = max_retries;
     }
     // A check defaults to the real server's configured port, which may differ from the port that packets reach.

@@ -32,10 +32,8 @@ pub(super) fn build_entries(server: &VirtualServerConfig, outcomes: &mut Outcome
 fn service_template(server: &VirtualServerConfig, outcomes: &mut Outcomes) -> Service {
     let scheduler = server.scheduler.unwrap_or(Scheduler::Wlc);
     let forwarding = server.forwarding.unwrap_or_else(|| {
-        outcomes.mark_changed(
-            server.statement_id,
-            "no forwarding method: using NAT, as keepalived does",
-        );
+        let note = "no forwarding method: using NAT, as keepalived does";
+        outcomes.mark_changed(server.statement_id, note);
         Forwarding::Nat
     });
     let mut flags = BTreeSet::new();
@@ -76,10 +74,8 @@ fn build_entry(
     let (address, port, ipv6) = match listen {
         Listen::Address(address, port) => {
             let protocol = server.protocol.unwrap_or_else(|| {
-                outcomes.mark_changed(
-                    server.statement_id,
-                    "no protocol: using UDP, as keepalived 2 does",
-                );
+                let note = "no protocol: using UDP, as keepalived 2 does";
+                outcomes.mark_changed(server.statement_id, note);
                 Protocol::Udp
             });
             service.listen = model::Listen::Port { protocol, port };
@@ -102,10 +98,8 @@ fn build_entry(
     }
     if let Some(origin) = server.one_packet_statement_id.filter(|_| server.source_nat) {
         service.one_packet = false;
-        outcomes.mark_unsupported(
-            origin,
-            "one-packet scheduling does not work with source NAT: skipped",
-        );
+        let note = "one-packet scheduling does not work with source NAT: skipped";
+        outcomes.mark_unsupported(origin, note);
     }
     service.persistence = translate_persistence(server, port, outcomes);
     let real_servers: Vec<RealServer> = server
@@ -169,10 +163,8 @@ fn translate_sorry_server(
 ) -> Option<RealServer> {
     let config = server.sorry_server.as_ref()?;
     if config.address.is_ipv6() != ipv6 {
-        outcomes.mark_unsupported(
-            config.statement_id,
-            "its IP version differs from the virtual server's",
-        );
+        let note = "its IP version differs from the virtual server's";
+        outcomes.mark_unsupported(config.statement_id, note);
         return None;
     }
     let mut sorry = translate_real_server(config, port, service, outcomes);
@@ -186,12 +178,10 @@ fn translate_sorry_server(
             outcomes.mark_unsupported(config.statement_id, reason);
             return None;
         }
-        outcomes.mark_changed(
-            config.statement_id,
-            format!(
-                "{problem}: using direct routing, so the director's server must listen on the VIP"
-            ),
+        let note = format!(
+            "{problem}: using direct routing, so the director's server must listen on the VIP"
         );
+        outcomes.mark_changed(config.statement_id, note);
         sorry.forwarding = (service.forwarding != Forwarding::Dr).then_some(Forwarding::Dr);
     }
     Some(sorry)
@@ -210,10 +200,8 @@ fn translate_quorum(
     let mut clamp_and_report = |configured: Option<(u32, usize)>, max: u32, default: u32| {
         let Some((configured, origin)) = configured else { return default };
         if configured > max {
-            outcomes.mark_changed(
-                origin,
-                format!("{configured} was limited to {max}, as in keepalived"),
-            );
+            let note = format!("{configured} was limited to {max}, as in keepalived");
+            outcomes.mark_changed(origin, note);
         }
         configured.min(max)
     };
@@ -253,10 +241,8 @@ fn translate_persistence(
     }
     persistence.timeout = server.persistence_timeout.unwrap_or_default();
     if persistence.timeout.is_zero() && port == Some(0) {
-        outcomes.mark_changed(
-            server.statement_id,
-            "a service on all ports needs persistence: using keepalived's default of 360 s",
-        );
+        let note = "a service on all ports needs persistence: using keepalived's default of 360 s";
+        outcomes.mark_changed(server.statement_id, note);
         persistence.timeout = DEFAULT_PERSISTENCE_TIMEOUT;
     }
     if persistence.timeout.is_zero()
@@ -311,10 +297,8 @@ fn resolve_pool_flag(flag: &InheritedFlag, pool: &Pool, outcomes: &mut Outcomes)
             outcomes
                 .mark_not_needed(*origin, "no real server has a health check that this applies to");
         } else if !flag.is_on_for_all_real_servers {
-            outcomes.mark_behaviour_change(
-                *origin,
-                "`alpha` and `inhibit_on_failure` apply to every real server of a pool",
-            );
+            let note = "`alpha` and `inhibit_on_failure` apply to every real server of a pool";
+            outcomes.mark_behaviour_change(*origin, note);
         }
     }
     !flag.enabling_statement_ids.is_empty() && !pool.checks.is_empty()
@@ -344,10 +328,8 @@ pub(super) fn build_fleet_settings(
         for other in timeouts {
             if (other.tcp, other.tcp_fin, other.udp) != (first.tcp, first.tcp_fin, first.udp) {
                 let first = positions.describe(first.statement_id);
-                outcomes.mark_changed(
-                    other.statement_id,
-                    format!("these timeouts differ from those at {first}; using the latter"),
-                );
+                let note = format!("these timeouts differ from those at {first}; using the latter");
+                outcomes.mark_changed(other.statement_id, note);
             }
         }
     }
@@ -367,10 +349,8 @@ pub(super) fn build_fleet_settings(
         }
         if mail != *first {
             let first = positions.describe(*first_origin);
-            outcomes.mark_changed(
-                origin,
-                format!("the mail settings differ from those at {first}, which are used"),
-            );
+            let note = format!("the mail settings differ from those at {first}, which are used");
+            outcomes.mark_changed(origin, note);
         }
     }
     fleet.notifications.mail = first_mail.and_then(|(mail, _)| mail);
@@ -380,10 +360,8 @@ pub(super) fn build_fleet_settings(
         let sync = model::Sync {
             interface: first.interface.clone(),
             id: u8::try_from(id).unwrap_or_else(|_| {
-                outcomes.mark_changed(
-                    first.statement_id,
-                    format!("id {id} was changed to 0: expected 0 to 255"),
-                );
+                let note = format!("id {id} was changed to 0: expected 0 to 255");
+                outcomes.mark_changed(first.statement_id, note);
                 0
             }),
             group: first.multicast_group.filter(IpAddr::is_multicast).unwrap_or(model::Sync::GROUP),
@@ -397,10 +375,8 @@ pub(super) fn build_fleet_settings(
         fleet.ipvs.sync = Some(sync);
         for other in sync_daemons.filter(|other| other.sync_id != first.sync_id) {
             let first = positions.describe(first.statement_id);
-            outcomes.mark_changed(
-                other.statement_id,
-                format!("the ID differs from that at {first}; using the latter"),
-            );
+            let note = format!("the ID differs from that at {first}; using the latter");
+            outcomes.mark_changed(other.statement_id, note);
         }
     }
     fleet

@@ -292,10 +292,8 @@ fn parse_dns_lookup(block: &Node, outcomes: &mut Outcomes) -> Lookup {
                 match RecordType::ALL.into_iter().find(matches_name) {
                     Some(record) => lookup.record = record,
                     None => {
-                        outcomes.mark_invalid(
-                            node.id,
-                            format!("unknown record type `{value}`: using SOA"),
-                        );
+                        let note = format!("unknown record type `{value}`: using SOA");
+                        outcomes.mark_invalid(node.id, note);
                     }
                 }
             }

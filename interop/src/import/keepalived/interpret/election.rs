@@ -58,10 +58,8 @@ fn parse_preemption(block: &Node, is_strict: bool, outcomes: &mut Outcomes) -> O
     let preempts = mode.is_none_or(|it| it.keyword() == "preempt");
     let delay = match block.child("preempt_delay") {
         Some(node) if is_strict || !preempts => {
-            outcomes.mark_corrected(
-                node.id,
-                "keepalived ignores it in strict mode and with `nopreempt`",
-            );
+            let note = "keepalived ignores it in strict mode and with `nopreempt`";
+            outcomes.mark_corrected(node.id, note);
             None
         }
         Some(node) => value::parse_timer(node, outcomes),

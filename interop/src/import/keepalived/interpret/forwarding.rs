@@ -13,10 +13,8 @@ pub(super) fn parse_forwarding(node: &Node, outcomes: &mut Outcomes) -> Option<F
         Some("TUN") => parse_tunnel_options(node, outcomes).map(Forwarding::Tunnel),
         other => {
             let other = other.unwrap_or_default();
-            outcomes.mark_invalid(
-                node.id,
-                format!("unknown forwarding method `{other}`: expected NAT, DR or TUN"),
-            );
+            let note = format!("unknown forwarding method `{other}`: expected NAT, DR or TUN");
+            outcomes.mark_invalid(node.id, note);
             None
         }
     }

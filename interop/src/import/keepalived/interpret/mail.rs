@@ -43,10 +43,8 @@ impl MailSettings {
             "smtp_server" => {
                 let port = node.value(2).map(str::parse::<NonZeroU16>);
                 if let Some(Err(_)) = port {
-                    outcomes.mark_invalid(
-                        node.id,
-                        "the value after the SMTP server is not a valid port",
-                    );
+                    let note = "the value after the SMTP server is not a valid port";
+                    outcomes.mark_invalid(node.id, note);
                 } else if let Some((server, id)) = text() {
                     let port = port.and_then(Result::ok).map(NonZeroU16::get);
                     let Some((host, embedded_port)) = mail_server(&server) else {

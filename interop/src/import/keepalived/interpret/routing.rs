@@ -50,10 +50,8 @@ pub(super) fn parse_routes(instance: &Node, outcomes: &mut Outcomes) -> Vec<Rout
     for line in list_lines(instance, "virtual_routes") {
         let route = parse_route(&line.words);
         if route.as_ref().is_ok_and(|it| it.to.addr().is_ipv4() && it.to != it.to.trunc()) {
-            outcomes.mark_corrected(
-                line.id,
-                "skipped: the kernel refuses a destination with bits set after its prefix",
-            );
+            let note = "skipped: the kernel refuses a destination with bits set after its prefix";
+            outcomes.mark_corrected(line.id, note);
             continue;
         }
         let route = route.and_then(|route| {

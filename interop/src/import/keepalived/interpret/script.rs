@@ -53,10 +53,8 @@ pub(super) fn parse_command(
         let is_probe = line.contains("-0 keepalived");
         let advice =
             if stops_keepalived(line) && !is_probe { stop_replacement(node) } else { "remove it" };
-        outcomes.mark_behaviour_change(
-            node.id,
-            format!("the command acts on keepalived, which will no longer run: {advice}"),
-        );
+        let note = format!("the command acts on keepalived, which will no longer run: {advice}");
+        outcomes.mark_behaviour_change(node.id, note);
     }
     words.extend(appended_args.iter().map(|&word| word.to_owned()));
     Some(Entry { command: Some(words), ..Entry::default() })

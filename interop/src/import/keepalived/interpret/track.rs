@@ -47,19 +47,15 @@ impl<'a> TopLevelBlocks<'a> {
         let block = self.find_definition(TRACK_KINDS[2].1, name)?;
         let path = block.child("file")?.value(1).filter(|path| path.starts_with('/'))?;
         if ["/tmp/", "/var/tmp/", "/home/", "/root/"].iter().any(|it| path.starts_with(it)) {
-            outcomes.mark_behaviour_change(
-                block.id,
-                format!(
-                    "the systemd unit hides {path} from the agent: move the file to /run or /etc"
-                ),
+            let note = format!(
+                "the systemd unit hides {path} from the agent: move the file to /run or /etc"
             );
+            outcomes.mark_behaviour_change(block.id, note);
         }
         let initial_value = block.child("init_file").and_then(|it| it.value(1));
         if initial_value.is_some_and(|it| !["0", "overwrite"].contains(&it)) {
-            outcomes.mark_behaviour_change(
-                block.id,
-                format!("{path} is not initialised: while it is absent, its value is 0"),
-            );
+            let note = format!("{path} is not initialised: while it is absent, its value is 0");
+            outcomes.mark_behaviour_change(block.id, note);
         }
         let defined_weight = || block.child("weight").and_then(|node| parse_weight(node, outcomes));
         Some((path.to_owned(), weight.or_else(defined_weight).unwrap_or(1)))
@@ -198,10 +194,8 @@ fn parse_tracked_item(
     let is_reversed = |node: &Node| node.words.last().is_some_and(|word| word == "reverse");
     if is_reversed(line) || (item_weight.is_none() && default_weight_node.is_some_and(is_reversed))
     {
-        outcomes.mark_unsupported(
-            line.id,
-            "`reverse` is not supported: track a script with the opposite result",
-        );
+        let note = "`reverse` is not supported: track a script with the opposite result";
+        outcomes.mark_unsupported(line.id, note);
         return None;
     }
     let mut weight =

@@ -102,10 +102,8 @@ pub(super) fn parse_vrrp_version(node: &Node, outcomes: &mut Outcomes) -> Option
         Some("2") => Some(VrrpVersion::V2),
         Some("3") => Some(VrrpVersion::V3),
         other => {
-            outcomes.mark_invalid(
-                node.id,
-                format!("invalid version `{}`: expected 2 or 3", other.unwrap_or_default()),
-            );
+            let note = format!("invalid version `{}`: expected 2 or 3", other.unwrap_or_default());
+            outcomes.mark_invalid(node.id, note);
             None
         }
     }

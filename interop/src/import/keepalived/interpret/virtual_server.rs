@@ -128,10 +128,8 @@ fn apply_setting(node: &Node, config: &mut VirtualServerConfig, outcomes: &mut O
             config.protocol =
                 Protocol::ALL.into_iter().find(|protocol| protocol.name() == protocol_name);
             if config.protocol.is_none() {
-                outcomes.mark_invalid(
-                    node.id,
-                    format!("invalid protocol `{protocol_name}`: expected TCP, UDP or SCTP"),
-                );
+                let note = format!("invalid protocol `{protocol_name}`: expected TCP, UDP or SCTP");
+                outcomes.mark_invalid(node.id, note);
             }
         }
         "persistence_timeout" => {
@@ -149,10 +147,8 @@ fn apply_setting(node: &Node, config: &mut VirtualServerConfig, outcomes: &mut O
                     (Ok(mask), _) => Some((Netmask::V4(mask.to_bits()), node.id)),
                     (_, Ok(bits @ 1..=128)) => Some((Netmask::V6(bits), node.id)),
                     _ => {
-                        outcomes.mark_invalid(
-                            node.id,
-                            format!("invalid netmask or prefix length `{text}`"),
-                        );
+                        let note = format!("invalid netmask or prefix length `{text}`");
+                        outcomes.mark_invalid(node.id, note);
                         None
                     }
                 };
@@ -184,10 +180,8 @@ fn apply_setting(node: &Node, config: &mut VirtualServerConfig, outcomes: &mut O
             Some("inet6") => config.ipv6 = Some(true),
             other => {
                 let other = other.unwrap_or_default();
-                outcomes.mark_invalid(
-                    node.id,
-                    format!("invalid address family `{other}`: expected inet or inet6"),
-                );
+                let note = format!("invalid address family `{other}`: expected inet or inet6");
+                outcomes.mark_invalid(node.id, note);
             }
         },
         _ => {}

@@ -192,12 +192,10 @@ pub(super) fn parse_instance(
         if adjusted != duration {
             let [original, adjusted] = [duration, adjusted].map(lvsmesh_core::model::text::duration);
             let version = version.number();
-            outcomes.mark_changed(
-                id,
-                format!(
-                    "{original} is not a valid advert interval in VRRP version {version}: using {adjusted}"
-                ),
+            let note = format!(
+                "{original} is not a valid advert interval in VRRP version {version}: using {adjusted}"
             );
+            outcomes.mark_changed(id, note);
         }
         adjusted
     });
@@ -271,10 +269,8 @@ fn parse_peers(block: &Node, is_ipv6: bool, outcomes: &mut Outcomes) -> Peers {
     for line in lists.flat_map(|list| &list.children) {
         match line.keyword().parse::<IpAddr>() {
             Ok(peer) if peer.is_multicast() || peer.is_unspecified() || peer.is_loopback() => {
-                outcomes.mark_invalid(
-                    line.id,
-                    format!("{peer} is not the unicast address of another machine"),
-                );
+                let note = format!("{peer} is not the unicast address of another machine");
+                outcomes.mark_invalid(line.id, note);
             }
             Ok(peer) if peer.is_ipv6() != is_ipv6 => {
                 outcomes.mark_changed(line.id, "adverts cannot reach a peer of the other family");
@@ -334,10 +330,8 @@ fn parse_virtual_address(
     let host_prefix_len = if address.is_ipv4() { 32 } else { 128 };
     let prefix = prefix.map_or(Some(host_prefix_len), |it| it.parse::<u8>().ok());
     let Some(prefix) = prefix.filter(|it| *it <= host_prefix_len) else {
-        outcomes.mark_invalid(
-            line.id,
-            format!("invalid prefix length: expected 0 to {host_prefix_len}"),
-        );
+        let note = format!("invalid prefix length: expected 0 to {host_prefix_len}");
+        outcomes.mark_invalid(line.id, note);
         return None;
     };
     let prefix = Some(prefix).filter(|prefix| (1..host_prefix_len).contains(prefix));
