@@ -326,18 +326,10 @@ pub(super) fn diff(old: &Check, new: &Check, difference: &mut Difference) {
     let network = |check: &Check| check.source.map(|it| it.to_string()).unwrap_or_default();
     difference.compare_field("check.source", network(old), network(new));
     difference.compare_field("check.fwmark", old.fwmark.unwrap_or(0), new.fwmark.unwrap_or(0));
-    SETTINGS.diff_keys(
-        "check.",
-        "interval timeout delay_before_retry retries rise host",
-        (old, new),
-        difference,
-    );
-    for (name, old, new) in
-        [("check.command", &old.command, &new.command), ("check.file", &old.file, &new.file)]
-    {
-        let text = |text: &Option<String>| text.clone().unwrap_or_default();
-        difference.compare_field(name, text(old), text(new));
-    }
+    let keys = "interval timeout delay_before_retry retries rise host";
+    SETTINGS.diff_keys("check.", keys, (old, new), difference);
+    difference.compare_by("check.command", old, new, |it| it.command.clone().unwrap_or_default());
+    difference.compare_by("check.file", old, new, |it| it.file.clone().unwrap_or_default());
     SETTINGS.diff_keys("check.", "helo service verify dynamic", (old, new), difference);
     let page = |check: &Check| check.page.clone().unwrap_or_default();
     http_get::diff(&page(old), &page(new), difference);

@@ -223,21 +223,8 @@ pub(super) fn validate(ipvs: &Ipvs, findings: &mut Findings) {
 
 pub(super) fn diff(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
     TIMEOUT_SETTINGS.diff_bound_keys("ipvs.timeouts.", &old.timeouts, &new.timeouts, difference);
-    let sync = |ipvs: &Ipvs| {
-        let sync = ipvs.sync.as_ref();
-        sync.map(|sync| {
-            let maxlen = sync.maxlen.map(|maxlen| format!(" maxlen {maxlen}")).unwrap_or_default();
-            format!(
-                "{} id {} to {} port {} ttl {}{maxlen}",
-                sync.interface, sync.id, sync.group, sync.port, sync.ttl
-            )
-        })
-    };
-    difference.compare_field(
-        "ipvs.sync",
-        sync(old).unwrap_or_default(),
-        sync(new).unwrap_or_default(),
-    );
+    let sync = |ipvs: &Ipvs| ipvs.sync.as_ref().map(describe_sync).unwrap_or_default();
+    difference.compare_by("ipvs.sync", old, new, sync);
     // The history is rebuilt from the log, and must keep the text of revisions in which an unset profile was `kernel`.
     let profiles = [old.sysctls.profile, new.sysctls.profile];
     let is_unset_kernel = profiles.contains(&SysctlProfile::Recommended)
@@ -259,6 +246,12 @@ pub(super) fn diff(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
     difference.compare_field("ipvs.connections", old.connections.name(), new.connections.name());
     SETTINGS.diff_keys("ipvs.", "notrack", (old, new), difference);
     SETTINGS.diff_appended_keys("ipvs.", (old, new), difference);
+}
+
+fn describe_sync(sync: &Sync) -> String {
+    let Sync { interface, id, group, port, ttl, maxlen } = sync;
+    let maxlen = maxlen.map(|maxlen| format!(" maxlen {maxlen}")).unwrap_or_default();
+    format!("{interface} id {id} to {group} port {port} ttl {ttl}{maxlen}")
 }
 
 /// Whether cluster versions below 6 could have stored `sysctls`. They store an unset profile as `kernel` if there are

@@ -298,23 +298,11 @@ fn validate_mail_address(path: &str, text: &str, findings: &mut Findings) {
 pub(super) fn diff(old: &Notifications, new: &Notifications, difference: &mut Difference) {
     match (&old.mail, &new.mail) {
         (Some(old), Some(new)) => {
-            difference.compare_field(
-                "notifications.mail.to",
-                format_list(&old.to),
-                format_list(&new.to),
-            );
+            difference.compare_by("notifications.mail.to", old, new, |mail| format_list(&mail.to));
             SETTINGS.diff_keys("notifications.mail.", "from", (old, new), difference);
-            difference.compare_field(
-                "notifications.mail.server",
-                old.shown_server(),
-                new.shown_server(),
-            );
-            SETTINGS.diff_keys(
-                "notifications.mail.",
-                "tls verify user password_file helo timeout",
-                (old, new),
-                difference,
-            );
+            difference.compare_by("notifications.mail.server", old, new, Mail::shown_server);
+            let keys = "tls verify user password_file helo timeout";
+            SETTINGS.diff_keys("notifications.mail.", keys, (old, new), difference);
         }
         (old, new) => {
             let to = |mail: &Option<Mail>| {

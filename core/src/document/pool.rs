@@ -17,7 +17,7 @@ pub(super) use health_check_list::check_path;
 pub use health_check_list::{CHECKS, NO_CHECK};
 
 use super::{discovery, real_server, sorry_pool};
-use crate::model::{Document, Guard, NewServers, OnFailure, Pool, PoolSource, text};
+use crate::model::{Document, NewServers, OnFailure, Pool, PoolSource, text};
 
 settings! {
     POOL, SETTINGS: Pool { name, source = PoolSource::Listed(Vec::new()), guard, checks, sorry }
@@ -137,18 +137,11 @@ pub(super) fn diff(old: &Pool, new: &Pool, difference: &mut Difference) {
             real_server::diff(old, new, difference);
         }
         (PoolSource::Listed(_) | PoolSource::Discovery(_), _) => {
-            difference.compare_field(
-                "source",
-                describe_source(&old.source),
-                describe_source(&new.source),
-            );
+            difference.compare_by("source", &old.source, &new.source, describe_source);
         }
     }
-    let durations = |guard: Guard| [guard.hold_back, guard.drain].map(text::duration);
-    let ([old_hold_back, old_drain], [new_hold_back, new_drain]) =
-        (durations(old.guard), durations(new.guard));
-    difference.compare_field("discovery.hold_back", old_hold_back, new_hold_back);
-    difference.compare_field("discovery.drain", old_drain, new_drain);
+    difference.compare_by("discovery.hold_back", old, new, |it| text::duration(it.guard.hold_back));
+    difference.compare_by("discovery.drain", old, new, |it| text::duration(it.guard.drain));
     health_check_list::diff(&old.checks, &new.checks, difference);
     SETTINGS.diff_bound_keys("", old, new, difference);
     sorry_pool::diff(old, new, difference);

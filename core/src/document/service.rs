@@ -370,11 +370,7 @@ pub(super) fn diff(old: &Service, new: &Service, difference: &mut Difference) {
     };
     difference.compare_field("flags", flags(old), flags(new));
     SETTINGS.diff_keys("", "one_packet", (old, new), difference);
-    difference.compare_field(
-        "forwarding",
-        forwarding::describe(old.forwarding),
-        forwarding::describe(new.forwarding),
-    );
+    difference.compare_by("forwarding", old.forwarding, new.forwarding, forwarding::describe);
     SETTINGS.diff_keys("", "gateway source_nat", (old, new), difference);
     persistence::diff(&old.persistence, &new.persistence, difference);
     SETTINGS.diff_keys("", "pool probe passive_check", (old, new), difference);

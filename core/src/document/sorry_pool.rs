@@ -70,12 +70,8 @@ fn has_cycle(names: &[&str]) -> bool {
 pub(super) fn diff(old: &Pool, new: &Pool, difference: &mut Difference) {
     let name = |pool: &Pool| pool.sorry_pool().unwrap_or_default().to_owned();
     difference.compare_field("sorry", name(old), name(new));
-    let settings = |pool: &Pool| {
-        let sorry = pool.sorry.as_ref();
-        sorry.map_or((1, 0), |sorry| (sorry.quorum, sorry.hysteresis))
-    };
-    let ((old_quorum, old_hysteresis), (new_quorum, new_hysteresis)) =
-        (settings(old), settings(new));
-    difference.compare_field("quorum", old_quorum, new_quorum);
-    difference.compare_field("hysteresis", old_hysteresis, new_hysteresis);
+    let quorum = |pool: &Pool| pool.sorry.as_ref().map_or(1, |sorry| sorry.quorum);
+    difference.compare_field("quorum", quorum(old), quorum(new));
+    let hysteresis = |pool: &Pool| pool.sorry.as_ref().map_or(0, |sorry| sorry.hysteresis);
+    difference.compare_field("hysteresis", hysteresis(old), hysteresis(new));
 }

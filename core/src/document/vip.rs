@@ -436,11 +436,7 @@ pub(super) fn diff(old: &Vip, new: &Vip, difference: &mut Difference) {
     difference.compare_field("interface", &old.interface, &new.interface);
     difference.compare_field("attach", old.attach.name(), new.attach.name());
     SETTINGS.diff_keys("", "preference failover_set", (old, new), difference);
-    difference.compare_field(
-        "directors",
-        format_directors(&old.directors),
-        format_directors(&new.directors),
-    );
+    difference.compare_by("directors", old, new, |vip| format_directors(&vip.directors));
     difference.compare_list("arbiter", &old.arbiters, &new.arbiters, ToString::to_string);
     GARP_SETTINGS.diff_bound_keys("garp.", &old.garp, &new.garp, difference);
     if !old.is_routed() && !new.is_routed() {

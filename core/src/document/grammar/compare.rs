@@ -17,6 +17,11 @@ impl Difference {
         }
     }
 
+    /// Like [`Self::compare_field`], for the texts that `show` makes of the two values.
+    pub(crate) fn compare_by<T>(&mut self, name: &str, old: T, new: T, show: impl Fn(T) -> String) {
+        self.compare_field(name, show(old), show(new));
+    }
+
     /// Records removed and added items, or a reordering if nothing else changed.
     pub(crate) fn compare_list<T: Ord>(
         &mut self,

@@ -74,11 +74,7 @@ pub(super) fn validate(path: &str, service: &Service, findings: &mut Findings) {
 }
 
 pub(super) fn diff(old: &Persistence, new: &Persistence, difference: &mut Difference) {
-    difference.compare_field(
-        "persistence",
-        text::duration(old.timeout),
-        text::duration(new.timeout),
-    );
+    difference.compare_by("persistence", old.timeout, new.timeout, text::duration);
     difference.compare_field("persistence_netmask", old.netmask, new.netmask);
     difference.compare_field("persistence_prefix", old.prefix, new.prefix);
     let engine = |engine: Option<Engine>| engine.map_or("", Engine::name);
