@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use super::grammar::Kind;
 use super::grammar::scalars::Scalar;
 use super::grammar::{At, Faults, Findings, limits, string};
+use super::ipvs;
 use crate::model::{
     Document, Forwarding, NoQuorum, PoolIndex, PoolSource, PortRange, Protocol, RealServer,
     Service, SetName, Vip, VipIndex,
@@ -45,16 +46,7 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
     validate_named_sets(document, findings);
     validate_route_sources(document, findings);
     validate_gateways(document, findings);
-    let ipvs = &document.fleet.ipvs;
-    if ipvs.sync.is_some() && ipvs.sysctls.values.get("backup_only") == Some(&1) {
-        findings
-            .add(
-                "fleet.ipvs.sysctls.values".to_owned(),
-                "`backup_only` 1 would stop all forwarding: with a named failover set, every director runs the \
-                 backup sync daemon",
-            )
-            .hint("remove it");
-    }
+    ipvs::reject_backup_only(&document.fleet.ipvs, "a named failover set", findings);
 }
 
 /// Returns the groups that have a holder, each with its position in `vips`.

@@ -221,6 +221,16 @@ pub(super) fn validate(ipvs: &Ipvs, findings: &mut Findings) {
     }
 }
 
+/// Refuses `backup_only` in a fleet in which `cause` makes every director run the backup sync daemon.
+pub(super) fn reject_backup_only(ipvs: &Ipvs, cause: &str, findings: &mut Findings) {
+    if ipvs.sync.is_some() && ipvs.sysctls.values.get("backup_only") == Some(&1) {
+        let message = format!(
+            "`backup_only` 1 would stop all forwarding: with {cause}, every director runs the backup sync daemon"
+        );
+        findings.add("fleet.ipvs.sysctls.values".to_owned(), message).hint("remove it");
+    }
+}
+
 pub(super) fn diff(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
     TIMEOUT_SETTINGS.diff_bound_keys("ipvs.timeouts.", &old.timeouts, &new.timeouts, difference);
     let sync = |ipvs: &Ipvs| ipvs.sync.as_ref().map(describe_sync).unwrap_or_default();

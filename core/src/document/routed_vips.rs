@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::grammar::{
     At, Difference, Fault, Faults, Findings, Key, Keywords, Kind, Map, Value, literal,
 };
+use super::ipvs::reject_backup_only;
 use super::vip::{VIP, format_directors};
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
@@ -108,11 +109,7 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         return;
     }
     let ipvs = &document.fleet.ipvs;
-    if ipvs.sync.is_some() && ipvs.sysctls.values.get("backup_only") == Some(&1) {
-        findings
-            .add("fleet.ipvs.sysctls.values".to_owned(), "`backup_only` 1 would stop all forwarding: with a routed VIP group, every director runs the backup sync daemon")
-            .hint("remove it");
-    }
+    reject_backup_only(ipvs, "a routed VIP group", findings);
     let pools = pools_by_name(document);
     for (index, service) in document.services.iter().enumerate() {
         let path = format!("services[{index}]");
