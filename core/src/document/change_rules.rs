@@ -73,10 +73,8 @@ fn check_value(
     found: &mut Violations,
 ) {
     let mut report = |message: String, excess: usize| {
-        found
-            .entry((map, key.name))
-            .or_default()
-            .push((Fault { path: path(), message, hint: None }, excess));
+        let fault = Fault { path: path(), message, hint: None };
+        found.entry((map, key.name)).or_default().push((fault, excess));
     };
     if let Value::List(items) = value {
         if let Some(excess @ 1..) = items.len().checked_sub(key.max_items) {

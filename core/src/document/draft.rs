@@ -46,16 +46,14 @@ impl Draft {
         let (document, parse_faults) = parse_unvalidated(tree);
         let is_unscheduled = |it| entry(it, "scheduler").or_else(|| entry(it, "flags")).is_none();
         let services = items(tree, "services").iter().enumerate();
+        let connections = ["fleet", "ipvs", "connections"].into_iter().try_fold(tree, entry);
         let mut draft = Self {
             document,
             may_adapt: false,
             omit_attach: Vec::new(),
             omit_keep_prefix: Vec::new(),
             omit_new_servers: Vec::new(),
-            omits_connections: ["fleet", "ipvs", "connections"]
-                .into_iter()
-                .try_fold(tree, entry)
-                .is_none(),
+            omits_connections: connections.is_none(),
             omit_scheduler: services.filter(|(_, it)| is_unscheduled(it)).map(|it| it.0).collect(),
         };
         draft.complete_fleet(tree);

@@ -101,14 +101,9 @@ pub(super) fn write_tunnel(forwarding: Forwarding) -> Option<Value> {
         Encapsulation::Gue { port, checksum } => (Some(port), Some(checksum)),
         Encapsulation::Gre { checksum } => (None, Some(checksum)),
     };
-    Some(write_object(
-        &TUNNEL,
-        [
-            Some(encapsulation.name().into()),
-            port.map(|port| u32::from(port).into()),
-            checksum.map(|checksum| checksum.name().into()),
-        ],
-    ))
+    let port = port.map(|port| Value::from(u32::from(port)));
+    let checksum = checksum.map(|checksum| Value::from(checksum.name()));
+    Some(write_object(&TUNNEL, [Some(encapsulation.name().into()), port, checksum]))
 }
 
 /// Formats a forwarding method: `dr`, `tunnel gue port 6080 checksum csum`.

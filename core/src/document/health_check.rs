@@ -259,12 +259,9 @@ pub(super) fn validate(path: &str, check: &Check, findings: &mut Findings) {
     }
     SETTINGS.validate(path, check, findings);
     if let Some(host) = &check.host {
-        validate_host_name(
-            &format!("{path}.host"),
-            host,
-            "use only the name, such as `www.example.org`; `port` and `path` are separate keys",
-            findings,
-        );
+        let hint =
+            "use only the name, such as `www.example.org`; `port` and `path` are separate keys";
+        validate_host_name(&format!("{path}.host"), host, hint, findings);
     }
     if let Some(helo) = &check.helo {
         let hint = "use a name such as `lvs.example.org`; the default is the director's address";

@@ -149,15 +149,10 @@ fn read_sysctl(at: At<'_>, faults: &mut Faults) -> (String, Option<(&'static str
 }
 
 pub(super) fn write(ipvs: &Ipvs) -> Value {
-    let Ipvs { timeouts, sync: sync_daemon, sysctls: set, .. } = ipvs;
-    SETTINGS.write(
-        ipvs,
-        [
-            (*timeouts != Timeouts::default()).then(|| TIMEOUT_SETTINGS.write(timeouts, [])),
-            sync_daemon.as_ref().map(write_sync),
-            (*set != Sysctls::default()).then(|| write_sysctls(set)),
-        ],
-    )
+    let Ipvs { timeouts, sync, sysctls, .. } = ipvs;
+    let timeouts = (*timeouts != Timeouts::default()).then(|| TIMEOUT_SETTINGS.write(timeouts, []));
+    let sysctls = (*sysctls != Sysctls::default()).then(|| write_sysctls(sysctls));
+    SETTINGS.write(ipvs, [timeouts, sync.as_ref().map(write_sync), sysctls])
 }
 
 fn write_sync(sync: &Sync) -> Value {

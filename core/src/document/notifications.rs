@@ -170,20 +170,13 @@ pub(super) fn write(notifications: &Notifications) -> Value {
             ],
         )
     };
-    write_object(
-        &NOTIFICATIONS,
-        [
-            mail.as_ref().map(write_mail),
-            (!webhooks.is_empty()).then(|| write_list(webhooks, webhook)),
-        ],
-    )
+    let webhooks = (!webhooks.is_empty()).then(|| write_list(webhooks, webhook));
+    write_object(&NOTIFICATIONS, [mail.as_ref().map(write_mail), webhooks])
 }
 
 fn write_mail(mail: &Mail) -> Value {
-    SETTINGS.write(
-        mail,
-        [Some(write_list(&mail.to, |to| to.as_str().into())), Some(mail.shown_server().into())],
-    )
+    let to = write_list(&mail.to, |to| to.as_str().into());
+    SETTINGS.write(mail, [Some(to), Some(mail.shown_server().into())])
 }
 
 pub(super) fn validate(notifications: &Notifications, findings: &mut Findings) {
@@ -198,13 +191,8 @@ pub(super) fn validate(notifications: &Notifications, findings: &mut Findings) {
         let path = format!("{path}.webhooks[{index}]");
         let (key, noun) = match &hook.url {
             WebhookUrl::Inline(url) => {
-                validate_http_endpoint(
-                    &path,
-                    url,
-                    hook.token_file.as_deref(),
-                    hook.verify,
-                    findings,
-                );
+                let token_file = hook.token_file.as_deref();
+                validate_http_endpoint(&path, url, token_file, hook.verify, findings);
                 ("url", "URL")
             }
             WebhookUrl::File(file) => {
@@ -215,13 +203,8 @@ pub(super) fn validate(notifications: &Notifications, findings: &mut Findings) {
                 ("url_file", "file")
             }
         };
-        tls::validate(
-            &path,
-            &hook.tls,
-            !hook.url.as_str().starts_with("http:"),
-            hook.verify,
-            findings,
-        );
+        let may_use_https = !hook.url.as_str().starts_with("http:");
+        tls::validate(&path, &hook.tls, may_use_https, hook.verify, findings);
         if !seen.insert((key, hook.url.as_str())) {
             findings.add(format!("{path}.{key}"), format!("the {noun} is listed twice"));
         }

@@ -116,12 +116,8 @@ pub(super) fn validate(
         if let Some(first) = seen.insert(server.socket_addr(), path.clone()) {
             findings
                 .add(path, format!("{} is already listed as {first}", server.socket_addr()))
-                .depends_on([
-                    address_path,
-                    port_path,
-                    format!("{first}.address"),
-                    format!("{first}.port"),
-                ]);
+                .depends_on([address_path, port_path])
+                .depends_on([format!("{first}.address"), format!("{first}.port")]);
         }
     }
 }

@@ -113,10 +113,8 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
     let pools = pools_by_name(document);
     for (index, service) in document.services.iter().enumerate() {
         let path = format!("services[{index}]");
-        if service
-            .gateway
-            .as_ref()
-            .is_some_and(|name| document.routed().any(|vip| vip.name == *name))
+        if let Some(gateway) = &service.gateway
+            && document.routed().any(|vip| vip.name == *gateway)
         {
             findings
                 .add(format!("{path}.gateway"), "a routed VIP group cannot be a gateway: NAT replies must return through one director")
@@ -133,11 +131,8 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         } else {
             "replies would not return through the director that translated the request"
         };
-        for object_path in (service.forwarding == Forwarding::Nat)
-            .then(|| path.clone())
-            .into_iter()
-            .chain(nat_server_paths)
-        {
+        let nat_service_path = (service.forwarding == Forwarding::Nat).then(|| path.clone());
+        for object_path in nat_service_path.into_iter().chain(nat_server_paths) {
             findings
                 .add(
                     format!("{object_path}.forwarding"),
@@ -208,12 +203,8 @@ pub fn abandoned_groups<'a>(
             }
         })
     };
-    let served: BTreeSet<&IpAddr> = current
-        .vips
-        .iter()
-        .filter(|vip| has_director(&before, vip))
-        .flat_map(|vip| &vip.addresses)
-        .collect();
+    let served = current.vips.iter().filter(|vip| has_director(&before, vip));
+    let served: BTreeSet<&IpAddr> = served.flat_map(|vip| &vip.addresses).collect();
     let mut findings = Findings::default();
     for (index, vip) in
         document.vips.iter().enumerate().filter(|(_, vip)| !has_director(&after, vip))
@@ -278,12 +269,8 @@ pub(crate) fn routing_loop_message(director: &Member, vip: &Vip) -> String {
 pub(super) type PoolsByName<'a> = BTreeMap<&'a str, (usize, &'a Pool)>;
 
 pub(super) fn pools_by_name(document: &Document) -> PoolsByName<'_> {
-    document
-        .pools
-        .iter()
-        .enumerate()
-        .map(|(index, pool)| (pool.name.as_str(), (index, pool)))
-        .collect()
+    let pools = document.pools.iter().enumerate();
+    pools.map(|(index, pool)| (pool.name.as_str(), (index, pool))).collect()
 }
 
 /// Returns the static real servers of a service's pool and sorry pools, each with its path.

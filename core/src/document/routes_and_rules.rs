@@ -100,12 +100,8 @@ pub(super) fn validate(path: &str, vip: &Vip, findings: &mut Findings) {
         let path = format!("{path}.routes[{index}]");
         validate_table_and_interface(&path, route.table, route.interface.as_deref(), findings);
         for (key, address) in [("via", route.via), ("source", route.source)] {
-            validate_same_family(
-                &path,
-                (key, address.map(IpNet::from)),
-                ("to", route.to),
-                findings,
-            );
+            let network = address.map(IpNet::from);
+            validate_same_family(&path, (key, network), ("to", route.to), findings);
         }
         if route.onlink && (route.via.is_none() || route.interface.is_none()) {
             findings

@@ -153,11 +153,8 @@ pub(super) fn write(service: &Service) -> Value {
 
 pub(super) fn validate(document: &Document, findings: &mut Findings) {
     let services = &document.services;
-    validate_unique_names(
-        "services",
-        services.iter().map(|service| service.name.as_str()),
-        findings,
-    );
+    let names = services.iter().map(|service| service.name.as_str());
+    validate_unique_names("services", names, findings);
     let references = References::new(document);
     let mut claims = addresses::Claims::default();
     for (index, service) in services.iter().enumerate() {
@@ -206,24 +203,14 @@ fn validate_references(
     let document = references.document;
     if references.vip(&service.vip).is_none() {
         let names = document.vips.iter().map(|vip| vip.name.as_str());
-        findings.report_dangling_reference(
-            &format!("{path}.vip"),
-            "VIP group",
-            &service.vip,
-            names,
-            "vips",
-        );
+        let path = format!("{path}.vip");
+        findings.report_dangling_reference(&path, "VIP group", &service.vip, names, "vips");
     }
     let pools = references.pools_of(service);
     if pools.is_empty() {
         let names = document.pools.iter().map(|pool| pool.name.as_str());
-        findings.report_dangling_reference(
-            &format!("{path}.pool"),
-            "pool",
-            &service.pool,
-            names,
-            "pools",
-        );
+        let path = format!("{path}.pool");
+        findings.report_dangling_reference(&path, "pool", &service.pool, names, "pools");
         return;
     }
     let dependencies = ["port", "fwmark", "forwarding"].map(|key| format!("{path}.{key}"));

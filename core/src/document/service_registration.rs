@@ -94,14 +94,11 @@ fn read_dns(at: At<'_>, faults: &mut Faults) -> DnsZone {
 pub(super) fn write(publication: &Publication) -> Value {
     let registry = match &publication.registry {
         Registry::Consul(agent) => CONSUL_SETTINGS.write(agent, tls::write(&agent.tls)),
-        Registry::Dns(zone) => write_object(
-            &DNS_ZONE,
-            [
-                Some(zone.zone.as_str().into()),
-                Some(format_dns_server(zone.server).into()),
-                zone.key_file.as_deref().map(Into::into),
-            ],
-        ),
+        Registry::Dns(DnsZone { zone, server, key_file }) => {
+            let server = Value::from(format_dns_server(*server));
+            let key_file = key_file.as_deref().map(Value::from);
+            write_object(&DNS_ZONE, [Some(zone.as_str().into()), Some(server), key_file])
+        }
         Registry::Etcd(source) => etcd::write(source),
     };
     let registry_if = |key: &str| (key == publication.registry.name()).then(|| registry.clone());
@@ -138,14 +135,8 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
             if !seen.insert(service) {
                 findings.add(path, format!("{service} is listed twice"));
             } else if !existing.contains(service) {
-                let service_names = document.services.iter().map(|service| service.name.as_str());
-                findings.report_dangling_reference(
-                    &path,
-                    "service",
-                    service,
-                    service_names,
-                    "services",
-                );
+                let names = document.services.iter().map(|service| service.name.as_str());
+                findings.report_dangling_reference(&path, "service", service, names, "services");
             }
         }
     }

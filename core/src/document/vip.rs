@@ -179,11 +179,8 @@ fn read_address_with_prefix(at: At<'_>, faults: &mut Faults) -> IpNet {
         .split_once('/')
         .and_then(|(address, length)| Some((address.parse::<IpAddr>().ok()?, length)));
     let Some((address, length)) = parts else { return address(at, faults).into() };
-    let parsed = length
-        .parse()
-        .ok()
-        .filter(|length| *length > 0)
-        .and_then(|length| IpNet::new(address, length).ok());
+    let length = length.parse::<u8>().ok().filter(|length| *length > 0);
+    let parsed = length.and_then(|length| IpNet::new(address, length).ok());
     parsed.unwrap_or_else(|| {
         let max_len = IpNet::from(address).prefix_len();
         faults.add(
@@ -225,11 +222,8 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         let path = format!("vips[{index}]");
         validate_addresses(&path, vip, &mut owners, findings);
         if vip.is_routed() {
-            validate_director_names(
-                &format!("{path}.routed.directors"),
-                &vip.routed.directors,
-                findings,
-            );
+            let directors_path = format!("{path}.routed.directors");
+            validate_director_names(&directors_path, &vip.routed.directors, findings);
             routed_vips::validate_group(&path, vip, findings);
             continue;
         }

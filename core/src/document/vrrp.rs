@@ -152,15 +152,10 @@ fn read_auth(at: At<'_>, faults: &mut Faults) -> Auth {
 
 pub(super) fn write(vrrp: &Vrrp) -> Value {
     let auth = |Auth::Pass(pass): &Auth| write_object(&AUTH, [Some(Value::from(pass.as_str()))]);
-    SETTINGS.write(
-        vrrp,
-        [
-            Some(u32::from(vrrp.version.number()).into()),
-            vrrp.auth.as_ref().map(auth),
-            Some(vrrp.peers.name().into()),
-            (!vrrp.peers.listed().is_empty()).then(|| write_addresses(vrrp.peers.listed())),
-        ],
-    )
+    let auth = vrrp.auth.as_ref().map(auth);
+    let version = Value::from(u32::from(vrrp.version.number()));
+    let listed = (!vrrp.peers.listed().is_empty()).then(|| write_addresses(vrrp.peers.listed()));
+    SETTINGS.write(vrrp, [Some(version), auth, Some(vrrp.peers.name().into()), listed])
 }
 
 pub(super) fn validate(path: &str, vrrp: &Vrrp, findings: &mut Findings) {

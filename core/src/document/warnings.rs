@@ -270,11 +270,8 @@ fn silent_check_warnings(document: &Document) -> impl Iterator<Item = String> {
 /// Warns about routed services that depend on connection counts, which differ between directors.
 fn connection_count_warnings(document: &Document) -> impl Iterator<Item = String> {
     let groups = VipIndex::new(document);
-    let routed = document
-        .services
-        .iter()
-        .enumerate()
-        .filter(move |(_, it)| groups.routed_group(it).is_some());
+    let services = document.services.iter().enumerate();
+    let routed = services.filter(move |(_, it)| groups.routed_group(it).is_some());
     let pools = PoolIndex::new(document);
     routed.filter_map(move |(index, service)| {
         let has_threshold = |pool: &Pool| matches!(&pool.source, PoolSource::Listed(servers) if servers.iter().any(|it| it.upper_threshold > 0));

@@ -43,14 +43,9 @@ pub(crate) const FOUND_WEIGHT: RangeInclusive<u64> = 0..=65_535;
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> DnsSource {
     let mut map = Map::open(at, &DNS_SOURCE, faults);
     let bound_fields = SETTINGS.read(&mut map);
-    DnsSource {
-        record: map
-            .required("record", |at, faults| read_keyword(at, faults, &DNS_RECORD))
-            .flatten()
-            .unwrap_or(DnsRecord::Srv),
-        servers: map.list("servers", read_dns_server),
-        ..bound_fields
-    }
+    let record = map.required("record", |at, faults| read_keyword(at, faults, &DNS_RECORD));
+    let record = record.flatten().unwrap_or(DnsRecord::Srv);
+    DnsSource { record, servers: map.list("servers", read_dns_server), ..bound_fields }
 }
 
 /// Reads a DNS server address: `192.0.2.53`, `192.0.2.53:5353`, `2001:db8::53` or `[2001:db8::53]:5353`.
@@ -74,13 +69,8 @@ pub(in super::super) fn read_dns_server(at: At<'_>, faults: &mut Faults) -> Sock
 }
 
 pub(super) fn write(dns: &DnsSource) -> Value {
-    SETTINGS.write(
-        dns,
-        [
-            Some(dns.record.name().into()),
-            Some(write_list(&dns.servers, |&server| format_dns_server(server).into())),
-        ],
-    )
+    let servers = write_list(&dns.servers, |&server| format_dns_server(server).into());
+    SETTINGS.write(dns, [Some(dns.record.name().into()), Some(servers)])
 }
 
 /// Formats a DNS server address, omitting the default port 53.
@@ -101,14 +91,9 @@ pub(super) fn validate(path: &str, dns: &DnsSource, findings: &mut Findings) {
                 .depends_on([record_path.clone()]);
         }
         (DnsRecord::A | DnsRecord::Aaaa, None) => {
+            let record = dns.record.name().to_uppercase();
             findings
-                .add(
-                    port_path,
-                    format!(
-                        "is missing: {} records carry no port",
-                        dns.record.name().to_uppercase()
-                    ),
-                )
+                .add(port_path, format!("is missing: {record} records carry no port"))
                 .depends_on([record_path.clone()]);
         }
         (DnsRecord::A | DnsRecord::Aaaa, Some(number)) => {

@@ -42,15 +42,8 @@ pub(in crate::document) fn read(at: At<'_>, faults: &mut Faults) -> EtcdSource {
 
 pub(in crate::document) fn write(etcd: &EtcdSource) -> Value {
     let [ca_file, cert_file, key_file] = tls::write(&etcd.tls);
-    SETTINGS.write(
-        etcd,
-        [
-            Some(write_list(&etcd.endpoints, |url| url.as_str().into())),
-            ca_file,
-            cert_file,
-            key_file,
-        ],
-    )
+    let endpoints = write_list(&etcd.endpoints, |url| url.as_str().into());
+    SETTINGS.write(etcd, [Some(endpoints), ca_file, cert_file, key_file])
 }
 
 fn has_https_endpoint(etcd: &EtcdSource) -> bool {

@@ -49,13 +49,8 @@ pub(super) fn validate(path: &str, kubernetes: &KubernetesSource, findings: &mut
         validate_identifier(&format!("{path}.port"), port, findings);
     }
     // The default in-cluster URL uses `https`.
-    validate_http_endpoint(
-        path,
-        url.as_deref().unwrap_or("https://kubernetes"),
-        token_file.as_deref(),
-        *verify,
-        findings,
-    );
+    let url = url.as_deref().unwrap_or("https://kubernetes");
+    validate_http_endpoint(path, url, token_file.as_deref(), *verify, findings);
     tls::validate(path, tls, api_server_uses_https(kubernetes), *verify, findings);
 }
 

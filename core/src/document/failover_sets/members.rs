@@ -53,11 +53,8 @@ pub fn sets_without_voter<'a>(
 ) -> Vec<&'a SetName> {
     let may_hold =
         |set: &SetName, members: &[&Member]| members.iter().any(|it| document.may_hold(set, it));
-    document
-        .failover_sets()
-        .into_iter()
-        .filter(|set| may_hold(set, members) && !may_hold(set, voters))
-        .collect()
+    let sets = document.failover_sets().into_iter();
+    sets.filter(|set| may_hold(set, members) && !may_hold(set, voters)).collect()
 }
 
 /// Returns the faults of a change from `current` to `document`, in a fleet with these `directors`, of which `voting`

@@ -157,11 +157,8 @@ pub fn list<'a, T>(
         return Vec::new();
     };
     let at = |index| format!("{}[{index}]", at.path);
-    values
-        .iter()
-        .enumerate()
-        .map(|(index, value)| item(At { path: at(index), value }, faults))
-        .collect()
+    let values = values.iter().enumerate();
+    values.map(|(index, value)| item(At { path: at(index), value }, faults)).collect()
 }
 
 pub(crate) fn read_keyword<T: Copy>(
@@ -187,13 +184,11 @@ pub(crate) fn read_keyword<T: Copy>(
 
 /// Returns a hint such as `did you mean "wlc"?`, or a list of all candidates if none is close.
 pub(crate) fn spelling_hint(input: &str, candidates: &[&'static str]) -> String {
-    nearest(input, candidates.iter().copied()).map_or_else(
-        || match candidates {
-            [only] => format!("expected `{only}`"),
-            _ => format!("expected one of `{}`", candidates.join("`, `")),
-        },
-        |closest| format!("did you mean {closest:?}?"),
-    )
+    match (nearest(input, candidates.iter().copied()), candidates) {
+        (Some(closest), _) => format!("did you mean {closest:?}?"),
+        (None, [only]) => format!("expected `{only}`"),
+        (None, _) => format!("expected one of `{}`", candidates.join("`, `")),
+    }
 }
 
 /// Reads a string. Reports a fault and returns an empty string for any other type.

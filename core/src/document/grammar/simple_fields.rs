@@ -111,14 +111,9 @@ impl<T> Setting<T> {
 
     fn set_field(&self, model: &mut T, value: Option<Value>) {
         let field = (self.get_mut)(model);
-        match value {
-            Some(value) => field.read(
-                At { path: String::new(), value: &value },
-                &mut Faults::default(),
-                self.key.kind,
-            ),
-            None => field.clear(),
-        }
+        let Some(value) = value else { return field.clear() };
+        let at = At { path: String::new(), value: &value };
+        field.read(at, &mut Faults::default(), self.key.kind);
     }
 }
 

@@ -145,11 +145,9 @@ impl Findings {
     }
 
     pub(crate) fn validate_unicast(&mut self, path: &str, address: IpAddr) {
+        let is_broadcast = matches!(address, IpAddr::V4(v4) if v4.is_broadcast());
         match address {
-            IpAddr::V4(v4) if v4.is_broadcast() => {
-                self.add(path.to_owned(), format!("{address} is not a unicast address"));
-            }
-            _ if address.is_unspecified() || address.is_multicast() => {
+            _ if is_broadcast || address.is_unspecified() || address.is_multicast() => {
                 self.add(path.to_owned(), format!("{address} is not a unicast address"));
             }
             IpAddr::V6(v6) if v6.is_loopback() => self.report_loopback(path, address),

@@ -83,12 +83,8 @@ pub(super) fn validate(path: &str, headers: &[Header], findings: &mut Findings) 
         match value {
             HeaderValue::File(file) => validate_file_path(&key_path("value_file"), file, findings),
             HeaderValue::Text(text) if !HEADER_VALUE_LEN.contains(&text.len()) => {
-                findings.report_length(
-                    &key_path("value"),
-                    text.len(),
-                    "characters",
-                    &HEADER_VALUE_LEN,
-                );
+                let path = key_path("value");
+                findings.report_length(&path, text.len(), "characters", &HEADER_VALUE_LEN);
             }
             HeaderValue::Text(text) if !text.chars().all(|c| matches!(c, ' '..='~')) => {
                 // Do not echo the value, because it may be a secret.

@@ -47,21 +47,16 @@ pub(super) fn write(checks: &[Check]) -> Value {
 pub(super) fn validate(pool_path: &str, pool: &Pool, findings: &mut Findings) {
     let checks = &pool.checks;
     let mut scoped_counts = BTreeMap::<SocketAddr, usize>::new();
-    checks
-        .iter()
-        .flat_map(|check| &check.only)
-        .for_each(|address| *scoped_counts.entry(*address).or_default() += 1);
+    for address in checks.iter().flat_map(|check| &check.only) {
+        *scoped_counts.entry(*address).or_default() += 1;
+    }
     let shared_count = checks.iter().filter(|check| check.only.is_empty()).count();
     let max_per_server = shared_count + scoped_counts.values().max().unwrap_or(&0);
-    findings.validate_count(&format!("{pool_path}.check"), "checks", max_per_server, &CHECKS);
+    let list_path = format!("{pool_path}.check");
+    findings.validate_count(&list_path, "checks", max_per_server, &CHECKS);
     if checks.len() > MAX_CHECKS_PER_POOL {
         let limit = 0..=MAX_CHECKS_PER_POOL;
-        return findings.validate_count(
-            &format!("{pool_path}.check"),
-            "checks",
-            checks.len(),
-            &limit,
-        );
+        return findings.validate_count(&list_path, "checks", checks.len(), &limit);
     }
     for (index, check) in checks.iter().enumerate() {
         let path = format!("{pool_path}.{}", check_path(checks, index));
