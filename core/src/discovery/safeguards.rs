@@ -267,10 +267,8 @@ impl Safeguards {
             });
         }
         self.flap_records.retain(|_, record| {
-            record
-                .disappeared_at
-                .last()
-                .is_some_and(|&left| now.since(left) < FLAP_WINDOW + STABLE_PERIOD)
+            let last = record.disappeared_at.last();
+            last.is_some_and(|&left| now.since(left) < FLAP_WINDOW + STABLE_PERIOD)
         });
     }
 
@@ -302,11 +300,8 @@ impl Safeguards {
 fn retiring_servers(previous: &[RealServer], listed: &[RealServer]) -> Vec<RealServer> {
     let weighted: BTreeSet<SocketAddr> =
         listed.iter().filter(|it| it.weight > 0).map(RealServer::socket_addr).collect();
-    previous
-        .iter()
-        .filter(|it| it.weight > 0 && !weighted.contains(&it.socket_addr()))
-        .copied()
-        .collect()
+    let is_retiring = |it: &&RealServer| it.weight > 0 && !weighted.contains(&it.socket_addr());
+    previous.iter().filter(is_retiring).copied().collect()
 }
 
 #[cfg(test)]

@@ -257,12 +257,8 @@ fn format_status(state: &State, facts: &Facts, views: &[ServiceView]) -> String 
         Some(ServiceRank::Up) => lines.push(format!("{more} more services are up.")),
         Some(_) => lines.push(format!("{more} more services.")),
     }
-    let unreachable: Vec<&str> = known
-        .silent
-        .iter()
-        .filter_map(|id| state.member(*id))
-        .map(|member| member.name.as_str())
-        .collect();
+    let silent = known.silent.iter().filter_map(|id| state.member(*id));
+    let unreachable: Vec<&str> = silent.map(|member| member.name.as_str()).collect();
     if !unreachable.is_empty() {
         lines.push(format!("Unreachable: {}.", unreachable.join(", ")));
     }

@@ -45,13 +45,8 @@ pub fn lockout_warnings(state: &State, document: &Document) -> Vec<String> {
             ))
         })
     };
-    document
-        .vips
-        .iter()
-        .enumerate()
-        .filter(|(_, vip)| is_changed(vip))
-        .filter_map(warning)
-        .collect()
+    let changed = document.vips.iter().enumerate().filter(|(_, vip)| is_changed(vip));
+    changed.filter_map(warning).collect()
 }
 
 fn find_diverting_route_or_rule(vip: &Vip, from: IpAddr, to: IpAddr) -> Option<String> {

@@ -178,9 +178,8 @@ impl<'a> Outlook<'a> {
         if let Some(cause) = self.cause_of_gap(old, new) {
             effects.push(subject.effect(Impact::Gap, &cause));
         } else if let Some(relabelled) = subject.filter(|it| old.label(it) != new.label(it)) {
-            effects.push(
-                relabelled.effect(Impact::Gap, "is removed and added again, to change the label"),
-            );
+            let cause = "is removed and added again, to change the label";
+            effects.push(relabelled.effect(Impact::Gap, cause));
         }
         let unpredictable = |cause: &str| subject.effect(Impact::Unpredictable, cause);
         if new.is_routed() && !old.is_routed() {

@@ -66,10 +66,8 @@ pub(super) fn effects(
                 Some(_) => "its real servers have passed their health checks",
                 None => "its real servers' agents have applied the change",
             };
-            effects.push(ClientEffect::new(
-                Impact::Gap,
-                format!("service {name} waits until {event}"),
-            ));
+            let description = format!("service {name} waits until {event}");
+            effects.push(ClientEffect::new(Impact::Gap, description));
         }
         if ready_servers(before).is_disjoint(&ready_servers(view)) {
             let description =
@@ -289,14 +287,10 @@ impl Listeners {
             return None;
         }
         let description = format!("service {} no longer serves {}", service.name, lost.join(", "));
-        Some(match may_be_marked {
-            true => ClientEffect::new(
-                Impact::Unpredictable,
-                format!(
-                    "{description}, unless your firewall marks that traffic for another service"
-                ),
-            ),
-            false => ClientEffect::new(Impact::Outage, description),
-        })
+        if !may_be_marked {
+            return Some(ClientEffect::new(Impact::Outage, description));
+        }
+        let caveat = ", unless your firewall marks that traffic for another service";
+        Some(ClientEffect::new(Impact::Unpredictable, description + caveat))
     }
 }

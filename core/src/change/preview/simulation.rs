@@ -139,10 +139,8 @@ pub fn simulate_failures(
             state.members().filter(is_alive).filter(|it| announced && vip.routed.includes(it));
         (vip.name.clone(), directors.map(|it| it.name.clone()).collect())
     };
-    let (routed, all_routed) = (
-        state.document().routed().map(announcing_directors).collect(),
-        state.document().is_all_routed(),
-    );
+    let routed = state.document().routed().map(announcing_directors).collect();
+    let all_routed = state.document().is_all_routed();
     Simulation { holder, voters, living, services, unnoticed, routed, all_routed, outage, sets }
 }
 
@@ -155,12 +153,8 @@ fn simulate_set(state: &State, view: &mut FleetView, crashed: &[NodeId]) -> Simu
         .filter_map(|id| Some((name_of(*id)?, unready_reason(view.nodes.get(id)?)?)))
         .collect();
     let outage = remove_nodes(view, crashed.to_vec());
-    SimulatedSet {
-        name: view.set.clone(),
-        holder: view.next_holder().and_then(name_of),
-        outage,
-        unready,
-    }
+    let holder = view.next_holder().and_then(name_of);
+    SimulatedSet { name: view.set.clone(), holder, outage, unready }
 }
 
 fn unready_reason(node: &NodeView) -> Option<String> {

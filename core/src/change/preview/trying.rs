@@ -309,11 +309,9 @@ fn configured_paths(
         let servers = pools.tiers(service).flat_map(|it| state.real_servers(it));
         for server in servers.filter(|it| agents.contains_key(&it.address)) {
             let forwarding = service.forwarding_to(server);
-            paths.extend(
-                service
-                    .served(group)
-                    .map(|vip| (server.address, ForwardingPath { vip, forwarding })),
-            );
+            for vip in service.served(group) {
+                paths.insert((server.address, ForwardingPath { vip, forwarding }));
+            }
         }
     }
     paths

@@ -171,13 +171,11 @@ pub(super) fn displaced_programs(
         let awaits_discovery = pools.tiers(service).any(|it| {
             matches!(it.source, PoolSource::Discovery(_)) && new.discovered(&it.name).is_none()
         });
-        Some(match is_down(&service.name) && !awaits_discovery {
-            true => ClientEffect::new(
-                Impact::Outage,
-                format!("{description}, and has no real server that gets traffic"),
-            ),
-            false => ClientEffect::new(Impact::Unpredictable, description),
-        })
+        if is_down(&service.name) && !awaits_discovery {
+            let description = format!("{description}, and has no real server that gets traffic");
+            return Some(ClientEffect::new(Impact::Outage, description));
+        }
+        Some(ClientEffect::new(Impact::Unpredictable, description))
     };
     new_ports(old.document(), new.document()).into_iter().filter_map(effect).collect()
 }

@@ -66,11 +66,8 @@ pub fn start_as_down(state: &State, services: &[String], notified: &mut Notified
         for key in service_keys(service, vip).into_iter().filter(|key| is_listed(services, key)) {
             let real_servers = state.real_servers(pool).iter().map(RealServer::socket_addr);
             for real_server in real_servers.filter(|it| starts_down(*it)) {
-                notified.mark_notified(&RealServerAvailability {
-                    service: key,
-                    real_server,
-                    up: false,
-                });
+                let down = RealServerAvailability { service: key, real_server, up: false };
+                notified.mark_notified(&down);
             }
         }
     }

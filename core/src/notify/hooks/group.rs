@@ -127,11 +127,8 @@ impl GroupScripts {
                 actions.extend(script.reset());
             }
         }
-        let busy_until = self
-            .scripts
-            .values()
-            .filter_map(|it| Some(it.current_run?.1.after(observation.wait)))
-            .max();
+        let runs = self.scripts.values().filter_map(|it| it.current_run);
+        let busy_until = runs.map(|(_, started_at)| started_at.after(observation.wait)).max();
         self.previous_scripts_deadline = busy_until.filter(|until| changed && now < *until);
         let Some((part, _)) =
             observation.state.filter(|_| self.previous_scripts_deadline.is_none())
@@ -199,12 +196,8 @@ impl GroupScripts {
         let deadlines = |it: &ScriptState| {
             [it.next_run_at(self.has_lease), it.penalty.as_ref().map(|(_, until)| *until)]
         };
-        self.scripts
-            .values()
-            .flat_map(deadlines)
-            .chain([self.previous_scripts_deadline])
-            .flatten()
-            .min()
+        let of_scripts = self.scripts.values().flat_map(deadlines).flatten();
+        of_scripts.chain(self.previous_scripts_deadline).min()
     }
 
     /// Returns the state of each script by name.
