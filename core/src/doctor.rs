@@ -91,24 +91,16 @@ pub struct Machine {
 /// Returns all findings for a machine, worst first.
 #[must_use]
 pub fn examine(machine: &Machine, purpose: &Purpose) -> Vec<Finding> {
+    let Machine { interfaces, addresses, .. } = machine;
+    let programs = machine.programs.iter().filter(|_| !purpose.is_all_on_trial);
     let mut findings = [
         modules::check_modules(&machine.modules, purpose),
         machine.ports.iter().map(Port::to_finding).collect(),
-        network::check_vips(&machine.interfaces, &machine.addresses, purpose),
-        machine
-            .programs
-            .iter()
-            .filter(|_| !purpose.is_all_on_trial)
-            .map(Program::to_finding)
-            .collect(),
+        network::check_vips(interfaces, addresses, purpose),
+        programs.map(Program::to_finding).collect(),
         machine.foreign.iter().map(Foreign::to_finding).collect(),
-        network::check_rp_filter(
-            &machine.interfaces,
-            &machine.addresses,
-            &machine.filters,
-            purpose,
-        ),
-        network::check_tunnel_mtu(&machine.interfaces, &machine.addresses, purpose),
+        network::check_rp_filter(interfaces, addresses, &machine.filters, purpose),
+        network::check_tunnel_mtu(interfaces, addresses, purpose),
         sysctls::check_sysctl_files(&machine.settings, purpose),
         machine.process.findings(purpose.probed),
         machine.disk.findings(),

@@ -126,22 +126,13 @@ impl<'a> MisplacedVip<'a> {
                 .filter_map(|it| Some((it.subnet_of(address)?, it.names.first()?)));
             let (subnet, matching) = matches.max_by_key(|(subnet, _)| subnet.prefix_len())?;
             // With a longer prefix of its own, the VIP is in another network than that one.
-            if vip
-                .prefixes
-                .get(&address)
-                .is_some_and(|it| (subnet.prefix_len() + 1..subnet.max_prefix_len()).contains(it))
-            {
+            let narrower = subnet.prefix_len() + 1..subnet.max_prefix_len();
+            if vip.prefixes.get(&address).is_some_and(|it| narrower.contains(it)) {
                 return None;
             }
             let is_group_mixed = vip.addresses.iter().any(|it| own.subnet_of(*it).is_some());
-            Some(Self {
-                group: &vip.name,
-                address,
-                configured: &vip.interface,
-                matching,
-                subnet,
-                is_group_mixed,
-            })
+            let (group, configured) = (&vip.name, &vip.interface);
+            Some(Self { group, address, configured, matching, subnet, is_group_mixed })
         })
     }
 
@@ -291,12 +282,8 @@ pub fn check_addressing(
     let notes = groups().filter_map(|vip| off_subnet_note(vip, interfaces));
     let servers = UnmanagedServers::new(state, document).findings(member, interfaces);
     let lost = lost_address_findings(&member.name, &member.roles, &member.addresses, interfaces);
-    misplaced
-        .take(MAX_FINDINGS)
-        .chain(notes.take(MAX_FINDINGS))
-        .chain(servers)
-        .chain(lost)
-        .collect()
+    let of_groups = misplaced.take(MAX_FINDINGS).chain(notes.take(MAX_FINDINGS));
+    of_groups.chain(servers).chain(lost).collect()
 }
 
 #[cfg(test)]

@@ -239,23 +239,14 @@ impl Problem {
                 TRACKING_REMEDY,
             ),
         };
-        let (severity, effect) = if ipvs_conntrack {
-            (Severity::Fault, format!("clients of {names} cannot complete a handshake"))
+        let effect = if ipvs_conntrack {
+            format!("clients of {names} cannot complete a handshake")
         } else if self == Self::UntrackedNat {
-            (
-                Severity::Warning,
-                format!(
-                    "replies for {names} may be dropped, and closed connections may count as open"
-                ),
-            )
+            format!("replies for {names} may be dropped, and closed connections may count as open")
         } else {
-            (
-                Severity::Warning,
-                format!(
-                    "IPVS sees no FIN or reset for {names}, and counts closed connections as open"
-                ),
-            )
+            format!("IPVS sees no FIN or reset for {names}, and counts closed connections as open")
         };
+        let severity = if ipvs_conntrack { Severity::Fault } else { Severity::Warning };
         let what = format!("the firewall {cause}, so {effect}");
         Finding { check: Check::Firewall, severity, what, remedy: remedy.to_owned() }
     }

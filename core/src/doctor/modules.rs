@@ -92,21 +92,17 @@ pub(super) fn check_modules(
     let missing = modules.iter().filter(|(_, presence)| **presence == Presence::Missing);
     let finding = |(module, _): (&String, &Presence)| {
         let problem = format!("this kernel has no module {module}");
-        match GATE.contains(&module.as_str()) {
-            true => Finding::warning(
-                Check::Gate,
-                format!(
-                    "{problem}, so the kernel cannot block VIP announcements from a hung holder whose lease has expired"
-                ),
-                remedy(module),
-            ),
-            false if module == IPVS && purpose.plan.is_none() => Finding::fault(
-                Check::Module,
-                problem,
-                format!("{}; a floating IP works without it", remedy(module)),
-            ),
-            false => Finding::fault(Check::Module, problem, remedy(module)),
+        let mut remedy = remedy(module);
+        if GATE.contains(&module.as_str()) {
+            let problem = format!(
+                "{problem}, so the kernel cannot block VIP announcements from a hung holder whose lease has expired"
+            );
+            return Finding::warning(Check::Gate, problem, remedy);
         }
+        if module == IPVS && purpose.plan.is_none() {
+            remedy += "; a floating IP works without it";
+        }
+        Finding::fault(Check::Module, problem, remedy)
     };
     missing.map(finding).collect()
 }

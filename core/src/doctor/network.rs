@@ -81,24 +81,18 @@ impl Foreign {
         let problem = format!(
             "{source}, which is not a fleet member, uses VRID {vrid} of vips/{group} on {interface}, with priority {priority}"
         );
-        if let Some(hint) = former_member_hint {
-            let settings = mismatch.as_ref().map(|it| format!(" and different settings: {it}"));
-            return Finding::warning(Check::Vrid, problem + &settings.unwrap_or_default(), hint);
-        }
-        match mismatch {
-            Some(mismatch) => Finding::warning(
-                Check::Vrid,
-                format!("{problem} and different settings: {mismatch}"),
-                format!(
-                    "if that router belongs to another cluster, change `vrrp.vrid` of vips/{group}; if the fleet is to replace that router, use the same VRRP settings"
-                ),
+        let settings = mismatch.as_ref().map(|it| format!(" and different settings: {it}"));
+        let remedy = match (former_member_hint, mismatch) {
+            (Some(hint), _) => hint.clone(),
+            (None, Some(_)) => format!(
+                "if that router belongs to another cluster, change `vrrp.vrid` of vips/{group}; if the fleet is to \
+                 replace that router, use the same VRRP settings"
             ),
-            None => Finding::warning(
-                Check::Vrid,
-                problem,
-                format!("take over its VIPs with `lvsctl vip take {group}`, then stop it"),
-            ),
-        }
+            (None, None) => {
+                format!("take over its VIPs with `lvsctl vip take {group}`, then stop it")
+            }
+        };
+        Finding::warning(Check::Vrid, problem + &settings.unwrap_or_default(), remedy)
     }
 }
 

@@ -31,11 +31,8 @@ pub fn read(file: &str, text: &str) -> Vec<Setting> {
             Some((name, value)) => (name, Some(value.trim().parse().ok()?)),
             None => (without_dash?, None),
         };
-        Some(Setting {
-            place: format!("{file}:{}", number + 1),
-            name: to_slash_form(name.trim()),
-            value,
-        })
+        let place = format!("{file}:{}", number + 1);
+        Some(Setting { place, name: to_slash_form(name.trim()), value })
     };
     lines.filter_map(setting).collect()
 }
