@@ -94,11 +94,8 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Option<(Discovery, Guard)
         [file, dns, http, consul, etcd, push, kubernetes, nacos].into_iter().flatten();
     let source = sources.next();
     if is_map && (source.is_none() || sources.next().is_some()) {
-        faults.hint(
-            &path,
-            "expected exactly one discovery source",
-            "use `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes`, `nacos` or `push`",
-        );
+        let hint = "use `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes`, `nacos` or `push`";
+        faults.hint(&path, "expected exactly one discovery source", hint);
     }
     source.map(|source| (source, guard))
 }

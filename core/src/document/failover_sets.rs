@@ -76,14 +76,12 @@ fn validate_directors(document: &Document, findings: &mut Findings) {
         let earlier: Vec<&str> = common.iter().map(|&name| name.as_str()).collect();
         common.retain(|name| directors.contains(name));
         if common.is_empty() && !earlier.is_empty() {
+            let message = format!(
+                "no director could hold failover set `{set}`: its other groups allow only {}",
+                earlier.join(", ")
+            );
             findings
-                .add(
-                    path.clone(),
-                    format!(
-                        "no director could hold failover set `{set}`: its other groups allow only {}",
-                        earlier.join(", ")
-                    ),
-                )
+                .add(path.clone(), message)
                 .hint("list one of them, or give this group another `failover_set`")
                 .depends_on([format!("{path}[*]")])
                 .depends_on([SET_OF_ANY_GROUP.to_owned()]);
@@ -110,14 +108,12 @@ fn validate_named_sets(document: &Document, findings: &mut Findings) {
         }
         findings.validate_name(&path, set.as_str());
         if matches!(policy, NoQuorum::Strict | NoQuorum::Sticky | NoQuorum::Adaptive) {
+            let message = format!(
+                "a named failover set is claimed without a lease, which `no_quorum: {}` forbids",
+                policy.name()
+            );
             findings
-                .add(
-                    path,
-                    format!(
-                        "a named failover set is claimed without a lease, which `no_quorum: {}` forbids",
-                        policy.name()
-                    ),
-                )
+                .add(path, message)
                 .hint("remove it, or set `fleet.no_quorum` to `auto` or `vrrp-fallback`")
                 .depends_on(["fleet.no_quorum".to_owned()]);
         }
@@ -172,15 +168,13 @@ fn validate_gateways(document: &Document, findings: &mut Findings) {
         let (Some(gateway), Some(set)) = (gateway, groups.set_of(service)) else { continue };
         let path = format!("services[{index}].gateway");
         if gateway.failover_set != *set {
+            let message = format!(
+                "VIP group `{name}` is in failover set `{}` and `{}` is in `{set}`, so replies could return \
+                 through another director",
+                gateway.failover_set, service.vip
+            );
             findings
-                .add(
-                    path,
-                    format!(
-                        "VIP group `{name}` is in failover set `{}` and `{}` is in `{set}`, so replies could return \
-                         through another director",
-                        gateway.failover_set, service.vip
-                    ),
-                )
+                .add(path, message)
                 .hint("give both groups the same `failover_set`")
                 .depends_on([SET_OF_ANY_GROUP.to_owned()]);
             continue;
@@ -202,15 +196,13 @@ fn validate_gateways(document: &Document, findings: &mut Findings) {
             ReplySource::Address(address) => format!("real server {address}"),
             ReplySource::Discovered(pool) => format!("pool `{pool}`"),
         };
+        let message = format!(
+            "{source} already replies from this port through the gateway of service `{}` in failover set \
+             `{other_set}`, and a port has only one return route",
+            other.name
+        );
         findings
-            .add(
-                path,
-                format!(
-                    "{source} already replies from this port through the gateway of service `{}` in failover set \
-                     `{other_set}`, and a port has only one return route",
-                    other.name
-                ),
-            )
+            .add(path, message)
             .hint("use another port on the real server, or `source_nat`, or one `failover_set` for both services")
             .depends_on([SET_OF_ANY_GROUP.to_owned()]);
     }

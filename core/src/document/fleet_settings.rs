@@ -62,11 +62,8 @@ fn read_failback(map: &mut Map<'_, '_>) -> Failback {
     }
     // Skip this fault if `failback` is unparsable, because it may be a misspelling of `delayed`.
     if map.contains_key("failback_delay") && (keyword.is_some() || !map.contains_key("failback")) {
-        map.reject_key(
-            "failback_delay",
-            "only valid with `failback: delayed`",
-            "set `failback: delayed`, or remove it",
-        );
+        let hint = "set `failback: delayed`, or remove it";
+        map.reject_key("failback_delay", "only valid with `failback: delayed`", hint);
     }
     if keyword == Some(immediate) { Failback::Immediate } else { Failback::Never }
 }

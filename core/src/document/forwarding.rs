@@ -43,11 +43,8 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Option<Forwarding> {
             Some(Forwarding::Tunnel(encapsulation))
         }
         (forwarding, Some(_)) => {
-            map.reject_key(
-                "tunnel",
-                "only valid with `forwarding: tunnel`",
-                "set `forwarding: tunnel` at the same level as `tunnel`",
-            );
+            let hint = "set `forwarding: tunnel` at the same level as `tunnel`";
+            map.reject_key("tunnel", "only valid with `forwarding: tunnel`", hint);
             forwarding
         }
         (forwarding, None) => forwarding,
@@ -82,11 +79,8 @@ fn read_tunnel(at: At<'_>, faults: &mut Faults) -> Encapsulation {
         }
         Encapsulation::Gre { .. } => {
             if checksum == TunnelChecksum::Remcsum {
-                map.reject_key(
-                    "checksum",
-                    "gre has no remote checksum offload",
-                    "use `csum` or `none`",
-                );
+                let hint = "use `csum` or `none`";
+                map.reject_key("checksum", "gre has no remote checksum offload", hint);
             }
             Encapsulation::Gre { checksum }
         }

@@ -249,12 +249,8 @@ pub(super) fn validate(path: &str, check: &Check, findings: &mut Findings) {
     }
     for (key, is_set) in [("source", check.source.is_some()), ("fwmark", check.fwmark.is_some())] {
         if is_set && check.through == Through::Vip {
-            findings
-                .add(
-                    format!("{path}.{key}"),
-                    "not valid with `through: vip`, which sends probes along the path of client packets",
-                )
-                .hint("remove it");
+            let message = "not valid with `through: vip`, which sends probes along the path of client packets";
+            findings.add(format!("{path}.{key}"), message).hint("remove it");
         }
     }
     SETTINGS.validate(path, check, findings);

@@ -195,11 +195,9 @@ pub(super) fn validate(ipvs: &Ipvs, findings: &mut Findings) {
         && period != 0
         && threshold >= period
     {
+        let message = format!("sync_threshold {threshold} is not below sync_period, {period}");
         findings
-            .add(
-                "fleet.ipvs.sysctls.values".to_owned(),
-                format!("sync_threshold {threshold} is not below sync_period, {period}"),
-            )
+            .add("fleet.ipvs.sysctls.values".to_owned(), message)
             .hint("lower sync_threshold, or set sync_period to 0 to synchronize each connection only once");
     }
     for (name, value) in &ipvs.sysctls.values {

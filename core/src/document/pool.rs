@@ -74,21 +74,16 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Pool {
         discovered.as_ref().and_then(|discovered| Some(discovered.as_ref()?.1)).unwrap_or_default();
     let source = match (listed, discovered) {
         (Some(_), Some(_)) => {
-            map.reject_key(
-                "discovery",
-                "cannot be combined with `real_servers`",
-                "remove `discovery` or `real_servers`",
-            );
+            let hint = "remove `discovery` or `real_servers`";
+            map.reject_key("discovery", "cannot be combined with `real_servers`", hint);
             PoolSource::Listed(Vec::new())
         }
         (None, Some(Some((discovered, _)))) => PoolSource::Discovery(discovered),
         (Some(listed), None) => PoolSource::Listed(listed),
         (None, Some(None)) => PoolSource::Listed(Vec::new()),
         (None, None) => {
-            map.report_missing(
-                "real_servers",
-                "set `real_servers` or `discovery`; an empty pool is `real_servers: []`",
-            );
+            let hint = "set `real_servers` or `discovery`; an empty pool is `real_servers: []`";
+            map.report_missing("real_servers", hint);
             PoolSource::Listed(Vec::new())
         }
     };

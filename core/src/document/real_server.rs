@@ -100,11 +100,9 @@ pub(super) fn validate(
         findings.validate_range(&format!("{path}.weight"), server.weight.into(), &WEIGHT);
         if server.lower_threshold > server.upper_threshold {
             let (lower, upper) = (server.lower_threshold, server.upper_threshold);
+            let message = format!("{lower} is above upper_threshold, {upper}");
             findings
-                .add(
-                    format!("{path}.lower_threshold"),
-                    format!("{lower} is above upper_threshold, {upper}"),
-                )
+                .add(format!("{path}.lower_threshold"), message)
                 .hint("the kernel requires lower_threshold to be at most upper_threshold")
                 .depends_on([format!("{path}.upper_threshold")]);
         }

@@ -133,15 +133,11 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         };
         let nat_service_path = (service.forwarding == Forwarding::Nat).then(|| path.clone());
         for object_path in nat_service_path.into_iter().chain(nat_server_paths) {
-            findings
-                .add(
-                    format!("{object_path}.forwarding"),
-                    format!(
-                        "`nat` cannot be used with the routed VIP group `{}`: {reason}",
-                        service.vip
-                    ),
-                )
-                .hint("use `dr` or `tunnel`");
+            let message = format!(
+                "`nat` cannot be used with the routed VIP group `{}`: {reason}",
+                service.vip
+            );
+            findings.add(format!("{object_path}.forwarding"), message).hint("use `dr` or `tunnel`");
         }
         if service.scheduler != Scheduler::Mh && ipvs.sync.is_none() && !service.one_packet {
             findings
@@ -213,21 +209,17 @@ pub fn abandoned_groups<'a>(
             let names: Vec<&str> = directors.iter().map(|it| it.name.as_str()).collect();
             let (names, set) = (names.join(", "), &vip.failover_set);
             if vip.is_routed() {
-                findings.add(
-                    format!("vips[{index}].routed.directors"),
-                    format!(
-                        "no director would announce {address}: expected at least one of {names}"
-                    ),
+                let message = format!(
+                    "no director would announce {address}: expected at least one of {names}"
                 );
+                findings.add(format!("vips[{index}].routed.directors"), message);
             } else {
                 let key = if vip.directors.is_empty() { "failover_set" } else { "directors" };
-                findings.add(
-                    format!("vips[{index}].{key}"),
-                    format!(
-                        "no director could hold {address}: expected the `directors` of all groups in failover set \
-                         `{set}` to include one of {names}"
-                    ),
+                let message = format!(
+                    "no director could hold {address}: expected the `directors` of all groups in failover set \
+                     `{set}` to include one of {names}"
                 );
+                findings.add(format!("vips[{index}].{key}"), message);
             }
         }
     }

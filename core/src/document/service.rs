@@ -178,11 +178,9 @@ fn validate_scheduling(path: &str, service: &Service, findings: &mut Findings) {
             .filter(|flag| flag.is_valid_for(scheduler))
             .map(|flag| format!("`{}`", flag.name()))
             .collect();
+        let message = format!("`{}` is not a flag of scheduler {}", flag.name(), scheduler.name());
         findings
-            .add(
-                format!("{path}.flags"),
-                format!("`{}` is not a flag of scheduler {}", flag.name(), scheduler.name()),
-            )
+            .add(format!("{path}.flags"), message)
             .hint(format!("its flags are {}", valid_flags.join(", ")))
             .depends_on([format!("{path}.scheduler")]);
     }
@@ -239,14 +237,12 @@ fn validate_gue_checksum(
         );
         if lacks_checksum && address.is_ipv6() {
             let server_path = format!("pools[{index}].real_servers[{server}]");
+            let message = format!(
+                "{address} would drop the GUE packets of service `{}`: UDP over IPv6 needs a checksum",
+                service.name
+            );
             findings
-                .add(
-                    server_path.clone(),
-                    format!(
-                        "{address} would drop the GUE packets of service `{}`: UDP over IPv6 needs a checksum",
-                        service.name
-                    ),
-                )
+                .add(server_path.clone(), message)
                 .hint("set `tunnel: { checksum: csum }`")
                 .depends_on([format!("{path}.tunnel"), format!("{server_path}.tunnel")]);
         }
@@ -269,14 +265,12 @@ fn validate_check_through_vip(
     for (check_index, check) in pool.checks.iter().enumerate() {
         if uses_nat && check.through == Through::Vip {
             let name = check_path(&pool.checks, check_index);
+            let message = format!(
+                "service `{}` has real servers with `forwarding: nat`, which do not have the VIP",
+                service.name
+            );
             findings
-                .add(
-                    format!("pools[{index}].{name}.through"),
-                    format!(
-                        "service `{}` has real servers with `forwarding: nat`, which do not have the VIP",
-                        service.name
-                    ),
-                )
+                .add(format!("pools[{index}].{name}.through"), message)
                 .hint("remove `through`, or give that service its own pool")
                 .depends_on([format!("{path}.forwarding")]);
         }
@@ -333,14 +327,12 @@ fn validate_gateway(
         let serves_family = addresses::served(service, service_vip).any(|it| it.is_ipv6() == ipv6);
         if serves_family && gateway_vip.addresses.iter().all(|it| it.is_ipv6() != ipv6) {
             let family = if ipv6 { "IPv6" } else { "IPv4" };
+            let message = format!(
+                "VIP group `{gateway}` has no {family} address, but `{}` has one",
+                service.vip
+            );
             findings
-                .add(
-                    gateway_path.clone(),
-                    format!(
-                        "VIP group `{gateway}` has no {family} address, but `{}` has one",
-                        service.vip
-                    ),
-                )
+                .add(gateway_path.clone(), message)
                 .hint("real servers need a return route for each address family")
                 .depends_on(["vips".to_owned()]);
         }

@@ -142,21 +142,15 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
         if routed.directors.is_empty() {
             routed.directors = directors;
         } else if !directors.is_empty() {
-            map.reject_key(
-                "directors",
-                "means the same as `routed.directors`",
-                "remove one of them",
-            );
+            let hint = "remove one of them";
+            map.reject_key("directors", "means the same as `routed.directors`", hint);
         }
         let trial = map.optional("trial", super::grammar::boolean).unwrap_or_default();
         return Vip { prefixes, routed, trial, ..Vip::new_routed(&name, addresses) };
     }
     if map.contains_key("routed") {
-        map.reject_key(
-            "routed",
-            "needs `attach: routed`",
-            "set `attach: routed`, or remove the `routed` key",
-        );
+        let hint = "set `attach: routed`, or remove the `routed` key";
+        map.reject_key("routed", "needs `attach: routed`", hint);
     }
     let read_garp = |at: At<'_>, faults: &mut Faults| GARP_SETTINGS.read_map(at, faults);
     Vip {
@@ -183,10 +177,8 @@ fn read_address_with_prefix(at: At<'_>, faults: &mut Faults) -> IpNet {
     let parsed = length.and_then(|length| IpNet::new(address, length).ok());
     parsed.unwrap_or_else(|| {
         let max_len = IpNet::from(address).prefix_len();
-        faults.add(
-            &at.path,
-            format!("{text:?} has an invalid prefix length: expected 1 to {max_len}"),
-        );
+        let message = format!("{text:?} has an invalid prefix length: expected 1 to {max_len}");
+        faults.add(&at.path, message);
         address.into()
     })
 }
@@ -238,10 +230,8 @@ pub(super) fn validate(document: &Document, findings: &mut Findings) {
         address_labels::validate(&path, vip, findings);
         routes_and_rules::validate(&path, vip, findings);
         if vip.advertised().is_empty() && vip.excluded > 0 {
-            findings.add(
-                format!("{path}.addresses"),
-                "must not be empty if there are `excluded` addresses",
-            );
+            let message = "must not be empty if there are `excluded` addresses";
+            findings.add(format!("{path}.addresses"), message);
         }
         if vip.vrrp.virtual_mac && vip.attach != Attach::Responder {
             findings

@@ -50,13 +50,11 @@ impl<'a> VirtualRouters<'a> {
             ("failover_set", vip.failover_set != other.failover_set),
         ];
         for (key, _) in differences.into_iter().filter(|(_, differs)| *differs) {
+            let message = format!(
+                "differs from that of vips[{other_index}], which is the same virtual router"
+            );
             findings
-                .add(
-                    format!("vips[{index}].{key}"),
-                    format!(
-                        "differs from that of vips[{other_index}], which is the same virtual router"
-                    ),
-                )
+                .add(format!("vips[{index}].{key}"), message)
                 .hint("change both groups at once, for example with `lvsctl edit`, or use another VRID")
                 .depends_on(identity.clone())
                 .depends_on(in_both(key));

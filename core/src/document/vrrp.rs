@@ -118,11 +118,8 @@ fn read_peers(map: &mut Map<'_, '_>) -> Peers {
         return Peers::Unicast(listed);
     }
     if map.contains_key("unicast_peers") {
-        map.reject_key(
-            "unicast_peers",
-            "has no effect with multicast adverts",
-            "set `peers: unicast`, or remove it",
-        );
+        let hint = "set `peers: unicast`, or remove it";
+        map.reject_key("unicast_peers", "has no effect with multicast adverts", hint);
     }
     Peers::Multicast
 }
@@ -135,10 +132,8 @@ fn read_version(at: At<'_>, faults: &mut Faults) -> VrrpVersion {
         other => {
             let already_reported = faults.0.last().is_some_and(|last| last.path == path);
             if !already_reported {
-                faults.add(
-                    &path,
-                    out_of_range_message(other, VRRP_VERSION.start(), VRRP_VERSION.end()),
-                );
+                let message = out_of_range_message(other, VRRP_VERSION.start(), VRRP_VERSION.end());
+                faults.add(&path, message);
             }
             VrrpVersion::default()
         }
@@ -206,11 +201,9 @@ pub(super) fn validate(path: &str, vrrp: &Vrrp, findings: &mut Findings) {
         }
     }
     if vrrp.auth.is_some() && vrrp.version != VrrpVersion::V2 {
+        let message = format!("VRRP version {version_number} has no authentication");
         findings
-            .add(
-                format!("{path}.auth"),
-                format!("VRRP version {version_number} has no authentication"),
-            )
+            .add(format!("{path}.auth"), message)
             .hint("remove it, or set `version: 2`")
             .depends_on([version_path.clone()]);
     }
@@ -227,20 +220,16 @@ pub(super) fn validate(path: &str, vrrp: &Vrrp, findings: &mut Findings) {
 pub(super) fn validate_ipv6_only(path: &str, vrrp: &Vrrp, findings: &mut Findings) {
     let addresses_path = format!("{path}.addresses");
     if vrrp.version != VrrpVersion::V3 {
+        let message = "version 2 supports only IPv4; an IPv6-only group needs version 3 (RFC 9568)";
         findings
-            .add(
-                format!("{path}.vrrp.version"),
-                "version 2 supports only IPv4; an IPv6-only group needs version 3 (RFC 9568)",
-            )
+            .add(format!("{path}.vrrp.version"), message)
             .hint("set `version: 3`")
             .depends_on([addresses_path.clone()]);
     }
     if vrrp.checksum != Checksum::Pseudo {
+        let message = "over IPv6 a checksum always covers the pseudo-header (RFC 9568 §5.2.8)";
         findings
-            .add(
-                format!("{path}.vrrp.checksum"),
-                "over IPv6 a checksum always covers the pseudo-header (RFC 9568 §5.2.8)",
-            )
+            .add(format!("{path}.vrrp.checksum"), message)
             .hint("remove it")
             .depends_on([addresses_path]);
     }
@@ -257,12 +246,10 @@ pub(super) fn validate_no_quorum_priority(document: &Document, findings: &mut Fi
         let priority = u64::from(vip.vrrp.priority);
         if PRIORITY.contains(&priority) && !limit.contains(&priority) {
             let policy = document.fleet.no_quorum.name();
-            let message = out_of_range_message(priority, limit.start(), limit.end());
+            let problem = out_of_range_message(priority, limit.start(), limit.end());
+            let message = format!("{problem} under `no_quorum: {policy}`");
             findings
-                .add(
-                    format!("vips[{index}].vrrp.priority"),
-                    format!("{message} under `no_quorum: {policy}`"),
-                )
+                .add(format!("vips[{index}].vrrp.priority"), message)
                 .hint("without a quorum, a holder advertises a priority below this one, so it must be at least 2 unless `no_quorum` is `strict`")
                 .depends_on(["fleet.no_quorum".to_owned()]);
         }

@@ -59,11 +59,8 @@ pub(in super::super) fn read_dns_server(at: At<'_>, faults: &mut Faults) -> Sock
     let parsed =
         input.parse().ok().map(|address| SocketAddr::new(address, DNS_PORT)).or_else(with_port);
     parsed.unwrap_or_else(|| {
-        faults.hint(
-            &at.path,
-            format!("{input:?} is not a DNS server's address"),
-            "use `192.0.2.53` or `192.0.2.53:5353`",
-        );
+        let hint = "use `192.0.2.53` or `192.0.2.53:5353`";
+        faults.hint(&at.path, format!("{input:?} is not a DNS server's address"), hint);
         SocketAddr::new(PLACEHOLDER_ADDRESS, DNS_PORT)
     })
 }

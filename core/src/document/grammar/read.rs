@@ -50,11 +50,8 @@ impl<'a, 'f> Map<'a, 'f> {
             } else if object.planned.contains(&key.as_str()) {
                 map.faults.hint(&path, format!("`{key}` is not supported yet"), "remove it");
             } else if !object.has_key(key) {
-                map.faults.hint(
-                    &path,
-                    "unknown key",
-                    spelling_hint(key, &object.names().collect::<Vec<_>>()),
-                );
+                let hint = spelling_hint(key, &object.names().collect::<Vec<_>>());
+                map.faults.hint(&path, "unknown key", hint);
             }
         }
         map
@@ -173,11 +170,8 @@ pub(crate) fn read_keyword<T: Copy>(
     let found = keywords.all.iter().copied().find(|&word| (keywords.name)(word) == input);
     if found.is_none() {
         let all = keywords.all.iter().copied().map(keywords.name).collect::<Vec<_>>();
-        faults.hint(
-            &at.path,
-            format!("invalid {} {input:?}", keywords.noun),
-            spelling_hint(input, &all),
-        );
+        let hint = spelling_hint(input, &all);
+        faults.hint(&at.path, format!("invalid {} {input:?}", keywords.noun), hint);
     }
     found
 }
@@ -196,11 +190,9 @@ pub fn string(at: At<'_>, faults: &mut Faults) -> String {
     match at.value {
         Value::Text(text) => text.clone(),
         Value::Integer(_) | Value::Float(_) | Value::Bool(_) => {
-            faults.hint(
-                &at.path,
-                format!("expected a string, found {}", describe_value(&at.path, at.value)),
-                "put it in quotes",
-            );
+            let message =
+                format!("expected a string, found {}", describe_value(&at.path, at.value));
+            faults.hint(&at.path, message, "put it in quotes");
             String::new()
         }
         Value::Null | Value::List(_) | Value::Map(_) => {
@@ -261,11 +253,8 @@ pub(crate) fn read_range(
         .filter(|(first, last)| allowed.contains(first) && allowed.contains(last) && first <= last);
     if range.is_none() {
         let (min, max) = (allowed.start(), allowed.end());
-        faults.hint(
-            &at.path,
-            format!("invalid {singular} or range of {plural} {text:?}"),
-            format!("use {examples} with the lower one first; {plural} are {min} to {max}"),
-        );
+        let hint = format!("use {examples} with the lower one first; {plural} are {min} to {max}");
+        faults.hint(&at.path, format!("invalid {singular} or range of {plural} {text:?}"), hint);
     }
     range
 }

@@ -162,17 +162,13 @@ impl Findings {
     }
 
     pub(crate) fn report_loopback(&mut self, path: &str, address: IpAddr) {
-        self.add(
-            path.to_owned(),
-            format!("{address} is a loopback address, which other machines cannot reach"),
-        );
+        let message = format!("{address} is a loopback address, which other machines cannot reach");
+        self.add(path.to_owned(), message);
     }
 
     pub(crate) fn report_link_local(&mut self, path: &str, address: IpAddr) -> &mut Finding {
-        self.add(
-            path.to_owned(),
-            format!("{address} is link-local, and so not unique across links"),
-        )
+        let message = format!("{address} is link-local, and so not unique across links");
+        self.add(path.to_owned(), message)
     }
 
     pub(crate) fn report_dangling_reference<'a>(

@@ -71,14 +71,9 @@ pub(super) fn validate(path: &str, headers: &[Header], findings: &mut Findings) 
                 .add(key_path("name"), format!("invalid header name {name:?}"))
                 .hint("omit the colon, as in `X-Probe`");
         } else if RESERVED_HEADERS.iter().any(|reserved| reserved.eq_ignore_ascii_case(name)) {
-            findings
-                .add(
-                    key_path("name"),
-                    format!(
-                        "the header `{name}` is set by the HTTP client and cannot be overridden"
-                    ),
-                )
-                .hint("remove it");
+            let message =
+                format!("the header `{name}` is set by the HTTP client and cannot be overridden");
+            findings.add(key_path("name"), message).hint("remove it");
         }
         match value {
             HeaderValue::File(file) => validate_file_path(&key_path("value_file"), file, findings),

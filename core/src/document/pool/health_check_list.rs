@@ -82,11 +82,9 @@ pub(super) fn validate(pool_path: &str, pool: &Pool, findings: &mut Findings) {
             && check.kind.has_port()
             && let Some(server) = listed.iter().position(lacks_port)
         {
+            let message = format!("is missing: real_servers[{server}] has no port of its own");
             findings
-                .add(
-                    format!("{path}.port"),
-                    format!("is missing: real_servers[{server}] has no port of its own"),
-                )
+                .add(format!("{path}.port"), message)
                 .hint("set the port to probe")
                 .depends_on([format!("{pool_path}.real_servers[{server}].port")]);
         }

@@ -27,28 +27,19 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Listen {
         }
         (None, Some(port)) => {
             if has_ports {
-                map.reject_key(
-                    "ports",
-                    "only valid with `fwmark`",
-                    "define a service for each port, or use `fwmark` instead of `port`",
-                );
+                let hint = "define a service for each port, or use `fwmark` instead of `port`";
+                map.reject_key("ports", "only valid with `fwmark`", hint);
             }
             Listen::Port { protocol: protocol.unwrap_or(Protocol::Tcp), port }
         }
         (Some(mark), port) => {
             if port.is_some() {
-                map.reject_key(
-                    "port",
-                    "cannot be combined with `fwmark`",
-                    "list the ports for lvsmesh to mark under `ports`",
-                );
+                let hint = "list the ports for lvsmesh to mark under `ports`";
+                map.reject_key("port", "cannot be combined with `fwmark`", hint);
             }
             if !has_ports && map.contains_key("protocol") {
-                map.reject_key(
-                    "protocol",
-                    "a firewall mark matches all protocols",
-                    "remove it, or list the `ports` for lvsmesh to mark",
-                );
+                let hint = "remove it, or list the `ports` for lvsmesh to mark";
+                map.reject_key("protocol", "a firewall mark matches all protocols", hint);
             }
             let marking =
                 has_ports.then(|| Marking { protocol: protocol.unwrap_or(Protocol::Tcp), ports });

@@ -34,11 +34,8 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Persistence {
 fn read_netmask(at: At<'_>, faults: &mut Faults) -> Ipv4Addr {
     let parsed = if let Value::Text(text) = at.value { text.parse().ok() } else { None };
     parsed.unwrap_or_else(|| {
-        faults.hint(
-            &at.path,
-            format!("{} is not an IPv4 netmask", at.value.describe()),
-            "use a mask such as `255.255.255.0`; for IPv6, use `persistence_prefix`",
-        );
+        let hint = "use a mask such as `255.255.255.0`; for IPv6, use `persistence_prefix`";
+        faults.hint(&at.path, format!("{} is not an IPv4 netmask", at.value.describe()), hint);
         Ipv4Addr::BROADCAST
     })
 }
@@ -63,11 +60,9 @@ pub(super) fn validate(path: &str, service: &Service, findings: &mut Findings) {
             .depends_on([timeout_path.clone()]);
     }
     if let Some(engine) = persistence.engine.filter(|_| !service.may_be_udp()) {
+        let message = format!("the kernel's {} engine supports only UDP", engine.name());
         findings
-            .add(
-                format!("{path}.persistence_engine"),
-                format!("the kernel's {} engine supports only UDP", engine.name()),
-            )
+            .add(format!("{path}.persistence_engine"), message)
             .hint("remove it, or set `protocol: udp`")
             .depends_on([format!("{path}.protocol")]);
     }
