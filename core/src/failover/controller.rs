@@ -159,12 +159,8 @@ impl Controller {
         };
         if view.preemptive && view.policy == Policy::Vrrp && view.directors.contains(&self.local_id)
         {
-            self.adjust_penalty(
-                now,
-                own_node,
-                self.target_penalty(view, own_node, local.deaf),
-                better.is_some(),
-            );
+            let target = self.target_penalty(view, own_node, local.deaf);
+            self.adjust_penalty(now, own_node, target, better.is_some());
             posture.penalty = self.advertised_penalty;
             posture.defers = view.set.is_default() && self.should_defer_to_rival(now, local.rival);
             let actual_penalty =
@@ -303,12 +299,10 @@ impl Controller {
     fn best_case_fitness(&self, id: NodeId, own_fitness: &Fitness) -> Fitness {
         let adjustment =
             own_fitness.score.adjustment + i32::from(own_fitness.score.lowered.is_some());
+        let best_score = self.last_penalty_and_best_score.get(&id).map(|(_, best)| best.clone());
         Fitness {
             connected: own_fitness.connected.keys().map(|group| (group.clone(), true)).collect(),
-            score: self
-                .last_penalty_and_best_score
-                .get(&id)
-                .map_or(Score { adjustment, ..Score::default() }, |(_, best)| best.clone()),
+            score: best_score.unwrap_or(Score { adjustment, ..Score::default() }),
             ..Fitness::default()
         }
     }
@@ -369,11 +363,8 @@ impl Controller {
         let Some((_, holder)) = others.max_by_key(|(_, node)| node.hold) else {
             let leader_may_hold = leader
                 .is_some_and(|id| view.directors.contains(&id) && !view.nodes.contains_key(&id));
-            return for_all_groups(if leader_may_hold {
-                Takeover::IfAdvertsStop
-            } else {
-                Takeover::Allowed
-            });
+            let rule = if leader_may_hold { Takeover::IfAdvertsStop } else { Takeover::Allowed };
+            return for_all_groups(rule);
         };
         let serves_less = |one: &NodeView, other: &NodeView| {
             view.deficit(one, other).is_some_and(|it| it.criterion <= Criterion::Groups)
@@ -393,11 +384,9 @@ impl Controller {
         let no_better = holder.yielding
             || serves_less(&own_node, holder)
             || !own_node.fitness.unclaimable.is_empty();
-        let takeover = |group: &String| match no_better
-            || holder.fitness.connected.get(group) == Some(&true)
-        {
-            true => Takeover::Forbidden,
-            false => Takeover::IfAdvertsStop,
+        let takeover = |group: &String| {
+            let is_forbidden = no_better || holder.fitness.connected.get(group) == Some(&true);
+            if is_forbidden { Takeover::Forbidden } else { Takeover::IfAdvertsStop }
         };
         view.groups.iter().map(|group| (group.clone(), takeover(group))).collect()
     }

@@ -159,10 +159,8 @@ impl Fitness {
     /// of VIP groups in the fleet.
     #[must_use]
     pub fn deficit(&self, other: &Self, group_count: usize) -> Option<Deficit> {
-        let (own_deficit, other_deficit) = (
-            self.most_important_deficit(other, group_count)?,
-            other.most_important_deficit(self, group_count),
-        );
+        let own_deficit = self.most_important_deficit(other, group_count)?;
+        let other_deficit = other.most_important_deficit(self, group_count);
         other_deficit
             .is_none_or(|other_deficit| own_deficit.criterion < other_deficit.criterion)
             .then_some(own_deficit)
@@ -209,25 +207,18 @@ impl Fitness {
             && other.programs != Programs::Unknown
             && other.reachability_vs_leader() >= self.reachability_vs_leader();
         let needs_spares = (self.reaches_voters, other.reaches_voters) == (Some(false), Some(true));
+        let serves_none = own_unserved.len() >= group_count;
+        let drained = (self.drained && other_can_replace).then_some("it is drained");
+        let spares = needs_spares.then_some("it reaches the other voters only through spare paths");
         let deficits = [
-            (
-                Criterion::AnyGroup,
-                unserved_reason.clone().filter(|_| own_unserved.len() >= group_count),
-            ),
+            (Criterion::AnyGroup, unserved_reason.clone().filter(|_| serves_none)),
             (Criterion::Programs, failing),
             (Criterion::Groups, unserved_reason.or(incomplete)),
-            (
-                Criterion::Drained,
-                (self.drained && other_can_replace).then(|| "it is drained".to_owned()),
-            ),
+            (Criterion::Drained, drained.map(str::to_owned)),
             (Criterion::Weights, weight_reason),
             (Criterion::RealServers, cut_off),
             (Criterion::Log, self.log.clone().filter(|_| other.log.is_none())),
-            (
-                Criterion::Voters,
-                needs_spares
-                    .then(|| "it reaches the other voters only through spare paths".to_owned()),
-            ),
+            (Criterion::Voters, spares.map(str::to_owned)),
         ];
         deficits.into_iter().find_map(|(criterion, reason)| {
             Some(Deficit { criterion, reason: reason?, needs_lease })

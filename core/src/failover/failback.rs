@@ -188,11 +188,8 @@ impl Machine {
         if let Some(backoff) = self.remaining_backoff(now, to) {
             return wait_verdict(to, Until::Pause(backoff));
         }
-        let (eligible_since, polls) = self
-            .preferred_directors
-            .get(&to)
-            .and_then(|candidate| candidate.eligible_streak)
-            .unwrap_or((now, 1));
+        let streak = self.preferred_directors.get(&to).and_then(|it| it.eligible_streak);
+        let (eligible_since, polls) = streak.unwrap_or((now, 1));
         match policy {
             Failback::Never => Verdict::Stay,
             Failback::Immediate if polls < 2 => wait_verdict(to, Until::Proven(POLL_INTERVAL)),
@@ -238,11 +235,8 @@ impl Machine {
     fn begin_tenure(&mut self, now: Mono, tenure: u64) {
         self.released();
         self.current_tenure = Some(tenure);
-        if self
-            .manual_move_announced_at
-            .take()
-            .is_some_and(|at| now.since(at) <= MANUAL_MOVE_TIMEOUT)
-        {
+        let announced_at = self.manual_move_announced_at.take();
+        if announced_at.is_some_and(|at| now.since(at) <= MANUAL_MOVE_TIMEOUT) {
             self.mark_manual_tenure();
         }
         if let Some((to, at)) = self.last_move.take() {

@@ -48,11 +48,8 @@ impl<T> Reports<T> {
     /// Returns the other voters whose datagrams do not reach this node directly.
     #[must_use]
     pub fn unheard(&self, local_id: NodeId, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        voters
-            .iter()
-            .copied()
-            .filter(|id| *id != local_id && !self.direct_received_at.contains_key(id))
-            .collect()
+        let others = voters.iter().copied().filter(|id| *id != local_id);
+        others.filter(|id| !self.direct_received_at.contains_key(id)).collect()
     }
 
     /// Returns the reports to relay to `to`, which does not receive them directly. Excludes relayed reports.

@@ -36,11 +36,8 @@ impl SenderId {
     }
 
     fn hash(bytes: &[u8]) -> Self {
-        Self(
-            bytes.iter().fold(0x811c_9dc5, |hash, byte| {
-                (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
-            }),
-        )
+        let mix = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
+        Self(bytes.iter().fold(0x811c_9dc5, mix))
     }
 }
 

@@ -56,13 +56,10 @@ impl SetConfig {
         let config = |set: &SetName| {
             let directors = set_directors(state, set);
             let rank = directors.iter().position(|member| member.id == own_id);
+            let ids = directors.iter().map(|member| member.id);
             Self {
                 rank: rank.and_then(|rank| u8::try_from(rank).ok()).unwrap_or(u8::MAX),
-                other_directors: directors
-                    .iter()
-                    .map(|member| member.id)
-                    .filter(|id| *id != own_id)
-                    .collect(),
+                other_directors: ids.filter(|id| *id != own_id).collect(),
                 is_eligible: rank.is_some() && is_fit(set),
             }
         };

@@ -411,15 +411,9 @@ impl Uplink {
             if let Some(test) = previous.remove(&key) {
                 self.tests.insert(key, test);
             } else if was_reachable && !may_share_fault {
-                self.tests.insert(
-                    key,
-                    Test {
-                        address,
-                        asked_at: now,
-                        intervals_left: FAST_PROBES,
-                        has_reference: false,
-                    },
-                );
+                let intervals_left = FAST_PROBES;
+                let test = Test { address, asked_at: now, intervals_left, has_reference: false };
+                self.tests.insert(key, test);
                 has_started = true;
             }
         }
@@ -434,20 +428,12 @@ impl Uplink {
                 && test.has_reference
                 && !self.has_replied_since(&test.address, test.asked_at)
         };
+        let asked = self.silence.iter().filter(|it| it.asks_at.is_none());
+        let confirmed = self.tests.iter().filter(|(_, test)| is_confirmed(test));
         Inquiry {
             addresses: self.neighbours.own.into_iter().collect(),
-            questions: self
-                .silence
-                .iter()
-                .filter(|it| it.asks_at.is_none())
-                .map(|it| it.question)
-                .collect(),
-            confirmed: self
-                .tests
-                .iter()
-                .filter(|(_, test)| is_confirmed(test))
-                .map(|(key, _)| *key)
-                .collect(),
+            questions: asked.map(|it| it.question).collect(),
+            confirmed: confirmed.map(|(key, _)| *key).collect(),
         }
     }
 }

@@ -284,11 +284,8 @@ impl FleetView {
         if !self.set.is_default() {
             return self.best_other_in_named_set(leader);
         }
-        let others = self
-            .ranked()
-            .into_iter()
-            .map(|(id, _)| id)
-            .filter(|id| *id != leader && self.can_write_log(*id));
+        let ranked = self.ranked().into_iter().map(|(id, _)| id);
+        let others = ranked.filter(|id| *id != leader && self.can_write_log(*id));
         others.min_by_key(|id| !self.is_electable(*id))
     }
 

@@ -190,20 +190,14 @@ pub fn next_change<'a>(
     if let Some(non_member) = config.learners.iter().find(|id| !members.contains(id)) {
         return Some(Change::Remove(*non_member));
     }
-    if let Some(non_member) =
-        config.voters.iter().filter(|id| !members.contains(id)).copied().min_by_key(removal_order)
-    {
+    let non_members = config.voters.difference(&members).copied();
+    if let Some(non_member) = non_members.min_by_key(removal_order) {
         return config.plan_voter_removal(non_member, Change::Remove(non_member), &desired);
     }
     if !desired.is_subset(config.voters) {
         return None;
     }
-    let surplus = config
-        .voters
-        .iter()
-        .filter(|id| !desired.contains(id))
-        .copied()
-        .min_by_key(removal_order)?;
+    let surplus = config.voters.difference(&desired).copied().min_by_key(removal_order)?;
     config.plan_voter_removal(surplus, Change::Demote(surplus), &desired)
 }
 

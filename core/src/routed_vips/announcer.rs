@@ -124,31 +124,19 @@ impl Announcer {
             return withdrawn("no real server is available, and `routed.unserved` is `withdraw`");
         }
         let was_ready = self.order_rank == OrderRank::Ready;
-        let reason = inputs
-            .drain
-            .map(|drain| match inputs.relieved {
-                true => format!("{drain}; it withdraws once the router sends it no more packets"),
-                false => format!("{drain}; no other director is known to export a ready route"),
-            })
-            .or_else(|| fault.clone())
-            .or_else(|| {
-                inputs
-                    .doubt
-                    .or(inputs.cut_off)
-                    .or(inputs.pending.filter(|_| !was_ready))
-                    .map(str::to_owned)
-            })
-            .or_else(|| {
-                (!self.is_warmed_up)
-                    .then(|| format!("it is warming up for {}", text::duration(inputs.warm_up)))
-            });
-        let awaits_order = reason.is_none() && !was_ready && !inputs.in_order;
-        let reason = reason.or_else(|| {
-            awaits_order.then(|| {
-                "it is checking that its IPVS hash scheduler agrees with the other directors"
-                    .to_owned()
-            })
+        let draining = inputs.drain.map(|drain| match inputs.relieved {
+            true => format!("{drain}; it withdraws once the router sends it no more packets"),
+            false => format!("{drain}; no other director is known to export a ready route"),
         });
+        let doubt = inputs.doubt.or(inputs.cut_off).or(inputs.pending.filter(|_| !was_ready));
+        let warming_up = || format!("it is warming up for {}", text::duration(inputs.warm_up));
+        let reason = draining
+            .or_else(|| fault.clone())
+            .or_else(|| doubt.map(str::to_owned))
+            .or_else(|| (!self.is_warmed_up).then(warming_up));
+        let awaits_order = reason.is_none() && !was_ready && !inputs.in_order;
+        let order = "it is checking that its IPVS hash scheduler agrees with the other directors";
+        let reason = reason.or_else(|| awaits_order.then(|| order.to_owned()));
         let announcement = if reason.is_some() { Announcement::Spare } else { Announcement::Ready };
         Decision { announcement, addresses, reason: reason.unwrap_or_default(), awaits_order }
     }

@@ -45,33 +45,20 @@ pub fn inspect(
         let wrong_arp_sysctl = arp_sysctls(&all_addresses)
             .find(|(name, minimum)| observed.sysctls.get(name).is_none_or(|value| value < minimum));
         if let Some((name, minimum)) = wrong_arp_sysctl {
-            return GroupTable {
-                services,
-                fault: Some(format!("{name} must be at least {minimum}")),
-                ..GroupTable::default()
-            };
+            let fault = Some(format!("{name} must be at least {minimum}"));
+            return GroupTable { services, fault, ..GroupTable::default() };
         }
         if observed.table.is_none() && !services.is_empty() {
-            return GroupTable {
-                local: all_addresses,
-                services,
-                fault: Some("the kernel has no IPVS".to_owned()),
-                ..GroupTable::default()
-            };
+            let fault = Some("the kernel has no IPVS".to_owned());
+            return GroupTable { local: all_addresses, services, fault, ..GroupTable::default() };
         }
         let affects_group = |op: &&Op| op.action.service().is_none_or(|key| services.contains(key));
-        let refused = remaining
-            .ops
-            .iter()
-            .find(affects_group)
-            .map(|op| format!("the kernel refuses to {}", op.action));
+        let refused = remaining.ops.iter().find(affects_group);
+        let refused = refused.map(|op| format!("the kernel refuses to {}", op.action));
         let fault = refused.or_else(|| remaining.withheld.first().cloned());
         let addresses_where = |predicate: &dyn Fn(&BTreeSet<ServiceKey>) -> bool| {
-            addresses
-                .iter()
-                .filter(|(_, keys)| predicate(keys))
-                .map(|(address, _)| *address)
-                .collect()
+            let matching = addresses.iter().filter(|(_, keys)| predicate(keys));
+            matching.map(|(address, _)| *address).collect()
         };
         GroupTable {
             local: all_addresses,
@@ -82,9 +69,6 @@ pub fn inspect(
             fault,
         }
     };
-    plan.director
-        .routed
-        .iter()
-        .map(|(group, addresses)| (group.clone(), inspect_group(addresses)))
-        .collect()
+    let groups = plan.director.routed.iter();
+    groups.map(|(group, addresses)| (group.clone(), inspect_group(addresses))).collect()
 }

@@ -194,11 +194,8 @@ impl PeerPaths {
     pub fn reaches_voters(&self, now: Mono) -> Option<bool> {
         let has_majority = |uptime: Duration| {
             let is_reached = |id: &&NodeId| {
-                **id == self.own_id
-                    || self
-                        .peers
-                        .get(id)
-                        .is_some_and(|it| it.registered_link.has_worked_for(now, uptime))
+                let link = self.peers.get(id).map(|it| &it.registered_link);
+                **id == self.own_id || link.is_some_and(|it| it.has_worked_for(now, uptime))
             };
             self.voters.iter().filter(is_reached).count() > self.voters.len() / 2
         };
