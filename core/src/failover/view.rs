@@ -141,7 +141,7 @@ impl FleetView {
     }
 
     /// Returns the nodes that hold VIPs. There may be several under a policy other than `strict`.
-    pub(super) fn holders(&self) -> impl Iterator<Item = (NodeId, &NodeView)> {
+    pub(crate) fn holders(&self) -> impl Iterator<Item = (NodeId, &NodeView)> {
         self.nodes.iter().filter(|(_, node)| node.hold != Hold::No).map(|(id, node)| (*id, node))
     }
 

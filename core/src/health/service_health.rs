@@ -375,11 +375,8 @@ impl Announced {
     pub fn from_routes(directors: impl Iterator<Item = (Option<Route>, bool)>) -> Self {
         let routes: Vec<(Option<Route>, bool)> = directors.collect();
         let families = [false, true].map(|ipv6| {
-            Self::route_problem(
-                routes
-                    .iter()
-                    .map(|(route, drained)| (route.map(|it| it.of_family(ipv6)), *drained)),
-            )
+            let of_family = |route: Option<Route>| route.map(|it| it.of_family(ipv6));
+            Self::route_problem(routes.iter().map(|(it, drained)| (of_family(*it), *drained)))
         });
         let reason = match &families {
             [ipv4, ipv6] if ipv4 == ipv6 => {
@@ -463,25 +460,17 @@ impl Holder {
     /// Collects the problems of the holder `id` from the fleet view and the holder's `fitness`.
     #[must_use]
     pub fn of(view: &FleetView, id: NodeId, fitness: Fitness) -> Self {
-        let standbys: Vec<_> = view
-            .directors
-            .iter()
-            .filter(|it| **it != id)
-            .filter_map(|it| view.nodes.get(it))
-            .collect();
+        let others = view.directors.iter().filter(|it| **it != id);
+        let standbys: Vec<_> = others.filter_map(|it| view.nodes.get(it)).collect();
         let misses_adverts = |group: &&String| {
             !standbys.is_empty()
                 && !fitness.connected.contains_key(*group)
                 && standbys.iter().all(|standby| standby.unadvertised.contains(*group))
         };
+        let disconnected = fitness.connected.iter().filter(|(_, up)| !**up);
         Self {
             unadvertised: view.groups.iter().filter(misses_adverts).cloned().collect(),
-            disconnected: fitness
-                .connected
-                .into_iter()
-                .filter(|(_, up)| !up)
-                .map(|(group, _)| group)
-                .collect(),
+            disconnected: disconnected.map(|(group, _)| group.clone()).collect(),
             unclaimable: fitness.unclaimable,
             incomplete: fitness.incomplete,
             failing: if let Programs::Fail(reason) = fitness.programs {
@@ -507,10 +496,8 @@ impl Facts {
         let [unheld, held] = [false, true].map(|held| Arc::new(Self::held(held).holding));
         let in_named_sets =
             document.held().filter(|vip| !vip.failover_set.is_default()).map(|vip| {
-                (
-                    vip.name.clone(),
-                    Arc::clone(if is_held(&vip.failover_set) { &held } else { &unheld }),
-                )
+                let holding = if is_held(&vip.failover_set) { &held } else { &unheld };
+                (vip.name.clone(), Arc::clone(holding))
             });
         Self { in_named_sets: in_named_sets.collect(), ..Self::held(is_held(&SetName::DEFAULT)) }
     }
@@ -525,16 +512,12 @@ impl Facts {
     pub fn recorded(state: &State) -> Self {
         let known = state.events().reported_state();
         let announced = |vip: &Vip| {
-            (
-                vip.name.clone(),
-                Announced::from_routes(directors(state, vip).map(|it| (it.route, it.drained))),
-            )
+            let routes = directors(state, vip).map(|it| (it.route, it.drained));
+            (vip.name.clone(), Announced::from_routes(routes))
         };
         let routed = state.document().routed().map(announced).collect();
-        Self {
-            routed,
-            ..Self::with_held_sets(state.document(), |set| known.current_holder(set).is_some())
-        }
+        let is_held = |set: &SetName| known.current_holder(set).is_some();
+        Self { routed, ..Self::with_held_sets(state.document(), is_held) }
     }
 
     /// Returns the worst problem of a VIP group, if any.

@@ -165,11 +165,8 @@ pub fn diagnose(listener: &Listener, server: &Server, evidence: Evidence) -> Opt
         let address = listener.arrival(server, listener.port().unwrap_or(own_port));
         let fix =
             format!("on {host}, bind the server to {address} or to all addresses; see `ss -lntu`");
-        return Some(Diagnosis::new(
-            Hop::RealServer,
-            format!("nothing on {host} listens on {address}"),
-            fix,
-        ));
+        let cause = format!("nothing on {host} listens on {address}");
+        return Some(Diagnosis::new(Hop::RealServer, cause, fix));
     }
     let mut diagnosis = (clients_fail || failed_probe.is_some() || direct == Some(Reply::Timeout))
         .then(|| diagnose_no_reply(listener, server, evidence))?;
@@ -185,28 +182,20 @@ pub fn diagnose(listener: &Listener, server: &Server, evidence: Evidence) -> Opt
 const LOOSEN_RP_FILTER: &str = "sysctl -w net.ipv4.conf.all.rp_filter=2";
 
 fn iptables_accept_command(address: IpAddr) -> String {
-    format!(
-        "{} -I INPUT -d {address} -j ACCEPT",
-        if address.is_ipv6() { "ip6tables" } else { "iptables" }
-    )
+    let program = if address.is_ipv6() { "ip6tables" } else { "iptables" };
+    format!("{program} -I INPUT -d {address} -j ACCEPT")
 }
 
 fn diagnose_unscheduled_syn(vip: IpAddr, reply: Reply) -> Diagnosis {
     if reply == Reply::Reset {
         let cause = "IPVS does not match the packet: its service or firewall mark is missing, or a rule rejects it";
-        return Diagnosis::new(
-            Hop::Ipvs,
-            cause,
-            "on the director, see `lvsctl doctor` and `nft list ruleset`",
-        );
+        let fix = "on the director, see `lvsctl doctor` and `nft list ruleset`";
+        return Diagnosis::new(Hop::Ipvs, cause, fix);
     }
     let fix =
         format!("on the director, `{}` or `{LOOSEN_RP_FILTER}`", iptables_accept_command(vip));
-    Diagnosis::new(
-        Hop::Director,
-        format!("the director's firewall or `rp_filter` drops packets for {vip}"),
-        fix,
-    )
+    let cause = format!("the director's firewall or `rp_filter` drops packets for {vip}");
+    Diagnosis::new(Hop::Director, cause, fix)
 }
 
 /// Diagnoses a SYN that was forwarded but got no valid reply.

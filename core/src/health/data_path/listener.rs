@@ -39,11 +39,8 @@ impl Listener {
         match &self.service.listen {
             Listen::Port { protocol: Protocol::Tcp, port: port @ 1.. } => Some(*port),
             Listen::Mark { marking: Some(marking), .. } if marking.protocol == Protocol::Tcp => {
-                marking
-                    .ports
-                    .iter()
-                    .find(|range| range.first == range.last)
-                    .map(|range| range.first)
+                let single_port = marking.ports.iter().find(|range| range.first == range.last);
+                single_port.map(|range| range.first)
             }
             Listen::Port { .. } | Listen::Mark { .. } => None,
         }

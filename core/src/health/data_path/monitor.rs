@@ -139,13 +139,9 @@ impl Monitor {
             let kept = old
                 .remove(&(listener.service.name.clone(), listener.vip))
                 .filter(|(it, _)| it.service == listener.service);
-            let mut state = kept.map_or_else(
-                || ListenerState {
-                    next_probe_at: now.after(PROBE_INTERVAL),
-                    ..ListenerState::default()
-                },
-                |(_, state)| state,
-            );
+            let next_probe_at = now.after(PROBE_INTERVAL);
+            let new_state = || ListenerState { next_probe_at, ..ListenerState::default() };
+            let mut state = kept.map_or_else(new_state, |(_, state)| state);
             let servers: BTreeSet<SocketAddr> =
                 listener.servers.iter().map(|it| it.address).collect();
             state.servers.retain(|address, _| servers.contains(address));
@@ -153,10 +149,8 @@ impl Monitor {
                 (state.last_probe, state.consecutive_probe_failures) = (None, 0);
             }
             self.listener_states.push(state);
-            self.listener_indexes_by_address
-                .entry((listener.vip, listener.service.port()))
-                .or_default()
-                .push(index);
+            let address = (listener.vip, listener.service.port());
+            self.listener_indexes_by_address.entry(address).or_default().push(index);
         }
     }
 
@@ -220,14 +214,11 @@ impl Monitor {
         let mut stuck = BTreeSet::new();
         let comparable =
             self.previous_sample.take().and_then(|it| Some((sample.overlap_end(&it.sample)?, it)));
-        let Some((
-            overlap,
-            PreviousSample { sample: previous, counted_half_open, vanished_connections },
-        )) = comparable
-        else {
+        let Some((overlap, previous)) = comparable else {
             self.previous_sample = Some(PreviousSample { sample, ..PreviousSample::default() });
             return;
         };
+        let PreviousSample { sample: previous, counted_half_open, vanished_connections } = previous;
         let (mut answered, mut half_open) = (BTreeSet::new(), Vec::new());
         for (key, entry) in &sample.entries {
             let old = previous.entries.get(key);
@@ -297,23 +288,15 @@ impl Monitor {
         let Some(stats) = state.servers.get(&server) else { return Clients::Unknown };
         let stuck_clients = stats.stuck.recent_clients(now).len();
         let interval = self.previous_sample.as_ref().map_or(TICK, |it| it.sample.interval());
-        if listener.service.passive_check
-            && stats.stuck.count >= FAILURE_THRESHOLD
-            && stuck_clients > 0
-        {
+        let served_ttl = if state.is_probe_filtered { EVIDENCE_TTL } else { interval + TICK };
+        let is_stuck = stats.stuck.count >= FAILURE_THRESHOLD && stuck_clients > 0;
+        if listener.service.passive_check && is_stuck {
             let is_probed = listener.service.probe && listener.probe_address().is_some();
-            if stuck_clients < STUCK_CLIENT_THRESHOLD
+            let may_be_harmless = stuck_clients < STUCK_CLIENT_THRESHOLD
                 && is_probed
-                && state.probes_show_no_fault(stats)
-            {
-                Clients::Suspect
-            } else {
-                Clients::Failing
-            }
-        } else if stats.last_client_served_at.is_some_and(|served_at| {
-            now.since(served_at)
-                < if state.is_probe_filtered { EVIDENCE_TTL } else { interval + TICK }
-        }) {
+                && state.probes_show_no_fault(stats);
+            if may_be_harmless { Clients::Suspect } else { Clients::Failing }
+        } else if stats.last_client_served_at.is_some_and(|at| now.since(at) < served_ttl) {
             Clients::Served
         } else {
             Clients::Unknown
@@ -374,20 +357,16 @@ impl Monitor {
             let no_listener = stats.is_none_or(|it| {
                 it.last_client_served_at.is_none() && it.passed_last_probe != Some(true)
             }) && no_listener(server);
-            let (symptom, probe) = match () {
-                () if clients == Clients::Failing => {
-                    ("new connections do not complete, probably", probe)
-                }
-                () if state.consecutive_probe_failures >= FAILURE_THRESHOLD
-                    && !state.is_probe_filtered
-                    && probe.is_some() =>
-                {
-                    ("probes fail, probably", probe)
-                }
-                () if no_listener && listener.service.passive_check => {
-                    ("connections probably stop", None)
-                }
-                () => return None,
+            let probes_fail =
+                state.consecutive_probe_failures >= FAILURE_THRESHOLD && !state.is_probe_filtered;
+            let (symptom, probe) = if clients == Clients::Failing {
+                ("new connections do not complete, probably", probe)
+            } else if probes_fail && probe.is_some() {
+                ("probes fail, probably", probe)
+            } else if no_listener && listener.service.passive_check {
+                ("connections probably stop", None)
+            } else {
+                return None;
             };
             let evidence = Evidence { clients, probe, no_listener, ..Evidence::default() };
             let mut diagnosis = diagnose(listener, server, evidence)?;

@@ -42,12 +42,8 @@ pub(super) fn paths_to_real_server(
         let forwarding = service.forwarding_to(real_server);
         let is_same_family = |vip: &IpAddr| vip.is_ipv4() == real_server.address.is_ipv4();
         if forwarding != Forwarding::Nat {
-            paths.extend(
-                service
-                    .served(vip)
-                    .filter(is_same_family)
-                    .map(|vip| Some(ForwardingPath { vip, forwarding })),
-            );
+            let vips = service.served(vip).filter(is_same_family);
+            paths.extend(vips.map(|vip| Some(ForwardingPath { vip, forwarding })));
         }
     }
     paths.sort_unstable();

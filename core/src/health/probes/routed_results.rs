@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::routed_pools::routed_groups;
 use super::{HealthView, HealthViewTracker, ProbeScheduler};
-use crate::health::{Health, LocalFailures, Unhealthy};
+use crate::health::{LocalFailures, Unhealthy};
 use crate::model::SetName;
 use crate::time::Mono;
 
@@ -67,7 +67,7 @@ impl HealthViewTracker {
             // Also record failures of a server that is down, so that it gets no traffic if it recovers for other
             // directors first.
             let fault = server.checks.iter().find_map(|(_, check)| check.locally_observed_fault());
-            let passed = server.checks.iter().all(|(_, check)| check.health() == Health::Up);
+            let passed = server.passes_all_checks();
             let fault = fault.or_else(|| {
                 previous_failures.get(&**pool)?.get(address)?.failure().filter(|_| !passed)
             });
@@ -90,25 +90,14 @@ impl HealthViewTracker {
                 counts.passing_locally += 1;
             }
         }
-        for (
-            pool,
-            PoolCounts {
-                first_failure,
-                healthy_in_replicated_state,
-                passing_locally,
-                persistently_failing_locally,
-            },
-        ) in pool_counts
-        {
-            let reach = match first_failure {
-                Some((address, fault))
-                    if persistently_failing_locally * 2 >= healthy_in_replicated_state =>
-                {
-                    Reach::CutOff(format!(
-                        "it does not reach {persistently_failing_locally} of {healthy_in_replicated_state} real servers of pool {pool}, such as {address}: {fault}"
-                    ))
-                }
-                _ if passing_locally * 2 <= healthy_in_replicated_state => {
+        for (pool, counts) in pool_counts {
+            let healthy = counts.healthy_in_replicated_state;
+            let failing = counts.persistently_failing_locally;
+            let reach = match counts.first_failure {
+                Some((address, fault)) if failing * 2 >= healthy => Reach::CutOff(format!(
+                    "it does not reach {failing} of {healthy} real servers of pool {pool}, such as {address}: {fault}"
+                )),
+                _ if counts.passing_locally * 2 <= healthy => {
                     Reach::Pending(format!("its health checks of pool {pool} have not passed yet"))
                 }
                 _ => continue,

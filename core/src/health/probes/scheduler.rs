@@ -99,6 +99,10 @@ pub(super) struct ProbedServer {
 }
 
 impl ProbedServer {
+    pub(super) fn passes_all_checks(&self) -> bool {
+        self.checks.iter().all(|(_, check)| check.health() == Health::Up)
+    }
+
     fn check_mut(&mut self, query: &Query) -> Option<&mut Check> {
         self.checks.iter_mut().find(|(candidate, _)| candidate == query).map(|(_, check)| check)
     }
@@ -114,9 +118,7 @@ impl ProbedServer {
         };
         match &self.replicated_fault {
             None => faults.next().map(to_unhealthy),
-            Some(_) if self.checks.iter().all(|(_, check)| check.health() == Health::Up) => {
-                Some(None)
-            }
+            Some(_) if self.passes_all_checks() => Some(None),
             Some(replicated_fault) => {
                 let first = faults.next()?;
                 let is_replicated =
@@ -203,11 +205,8 @@ impl ProbeScheduler {
                     } else if checks.iter().all(|(other, _)| *other != query) {
                         new_queries.entry(query.clone()).or_default().push(key.clone());
                         let inherited = down_checks.get(&query).and_then(Check::fault);
-                        let check = Check::new(
-                            Arc::clone(&query.settings),
-                            known_failure.or(inherited),
-                            now,
-                        );
+                        let fault = known_failure.or(inherited);
+                        let check = Check::new(Arc::clone(&query.settings), fault, now);
                         checks.push((query, check));
                     }
                 }
@@ -278,15 +277,11 @@ impl ProbeScheduler {
         for query in queries {
             let (old_deadline, _) = self.deadline_and_priority(&query);
             if let Some(server) = self.servers.get_mut(key) {
-                let known_failure = server
-                    .replicated_fault
-                    .as_ref()
-                    .and_then(Unhealthy::failure)
-                    .map(str::to_owned);
+                let known_failure = server.replicated_fault.as_ref().and_then(Unhealthy::failure);
+                let new_check = Check::new(Arc::clone(&query.settings), known_failure, now);
                 if let Some(check) = server.check_mut(&query) {
                     if !is_routed || check.locally_observed_fault().is_none() {
-                        *check =
-                            Check::new(Arc::clone(&query.settings), known_failure.as_deref(), now);
+                        *check = new_check;
                     } else if check.deadline().is_some() {
                         check.reschedule(now);
                     }
@@ -573,19 +568,13 @@ impl ProbeScheduler {
 
     /// Returns the pool and address of each real server that has passed all of this node's checks, in ascending order.
     pub fn passing(&self) -> impl Iterator<Item = &(Arc<str>, SocketAddr)> {
-        let passes = |server: &ProbedServer| {
-            server.checks.iter().all(|(_, check)| check.health() == Health::Up)
-        };
-        self.servers.iter().filter(move |(_, server)| passes(server)).map(|(key, _)| key)
+        self.servers.iter().filter(|(_, server)| server.passes_all_checks()).map(|(key, _)| key)
     }
 
     /// Returns the pools and real servers that use the result of `query`.
     pub fn servers_using_query(&self, query: &Query) -> impl Iterator<Item = (&str, SocketAddr)> {
-        self.servers_by_query
-            .get(query)
-            .into_iter()
-            .flatten()
-            .map(|(pool, address)| (&**pool, *address))
+        let subscribers = self.servers_by_query.get(query).into_iter().flatten();
+        subscribers.map(|(pool, address)| (&**pool, *address))
     }
 
     /// Returns the check settings of all scheduled probes.

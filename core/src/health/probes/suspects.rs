@@ -81,11 +81,7 @@ impl Suspects {
         let Some(state) = &scheduler.state else { return };
         if !std::mem::replace(&mut self.has_adopted_state, true) {
             for (pool, address, cause) in state.suspects() {
-                let checks = scheduler
-                    .servers
-                    .get(&(pool.into(), address))
-                    .into_iter()
-                    .flat_map(|it| &it.checks);
+                let checks = scheduler.checks_of(pool, address).iter();
                 // A check that another pool shares has not failed if the server is not suspect there.
                 let has_failed = |query: &&Query| {
                     let mut servers = scheduler.servers_using_query(query);
@@ -94,12 +90,10 @@ impl Suspects {
                             || !state.can_be_suspect(pool, address)
                     })
                 };
-                let queries = checks
-                    .map(|(query, _)| query)
-                    .filter(|query| takes_hints(query))
-                    .filter(has_failed);
+                let queries = checks.map(|(query, _)| query).filter(|it| takes_hints(it));
                 let failure = || Failure { cause: cause.to_owned(), recheck_at: Some(Mono(0)) };
-                self.failures.extend(queries.map(|query| (query.clone(), failure())));
+                self.failures
+                    .extend(queries.filter(has_failed).map(|query| (query.clone(), failure())));
             }
         }
         self.failures.retain(|query, _| {
@@ -292,11 +286,8 @@ fn queries_of_node(scheduler: &ProbeScheduler, node: NodeId) -> BTreeSet<&Query>
     let servers = scheduler.servers.iter().filter(|((pool, address), _)| {
         addresses.contains(&address.ip()) && state.can_be_suspect(pool, *address)
     });
-    servers
-        .flat_map(|(_, server)| &server.checks)
-        .map(|(query, _)| query)
-        .filter(|it| takes_hints(it))
-        .collect()
+    let checks = servers.flat_map(|(_, server)| &server.checks);
+    checks.map(|(query, _)| query).filter(|it| takes_hints(it)).collect()
 }
 
 fn describe(hint: Hint, query: &Query, outcome: &str) -> String {
@@ -317,10 +308,8 @@ pub fn watched_ports(state: &State, member: &Member) -> BTreeSet<(Protocol, u16)
             for check in checks.filter(|check| check.is_for(server.socket_addr())) {
                 let is_udp = matches!(check.kind, CheckKind::Udp | CheckKind::Dns);
                 let protocol = if is_udp { Protocol::Udp } else { Protocol::Tcp };
-                ports.extend([
-                    (protocol, server.port),
-                    (protocol, check.port.unwrap_or(server.port)),
-                ]);
+                let checked_port = check.port.unwrap_or(server.port);
+                ports.extend([(protocol, server.port), (protocol, checked_port)]);
             }
         }
     }

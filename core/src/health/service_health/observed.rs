@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{Facts, Holder, Holding, Reason};
-use crate::failover::{FleetView, Hold};
+use crate::failover::FleetView;
 use crate::model::{NodeId, SetName, Vip};
 use crate::state::State;
 
@@ -101,12 +101,7 @@ impl OwnClaims {
             Some(node) => !node.yielding && !node.fitness.unclaimable.contains_key(group),
             None => false,
         };
-        let holders: Vec<NodeId> = view
-            .nodes
-            .iter()
-            .filter(|(_, node)| node.hold != Hold::No)
-            .map(|(id, _)| *id)
-            .collect();
+        let holders: Vec<NodeId> = view.holders().map(|(id, _)| id).collect();
         let is_contested =
             |group: &&String| holders.iter().filter(|id| has_group(**id, group)).count() > 1;
         let holding_of = |id: NodeId| {
@@ -125,10 +120,8 @@ impl OwnClaims {
             || state.events().reported_state().current_holder(&view.set).is_some();
         let group_holding = |group: &String| {
             let best = holdings.iter().max_by_key(|(id, _)| {
-                let can_claim = view
-                    .nodes
-                    .get(id)
-                    .is_some_and(|it| !it.fitness.unclaimable.contains_key(group));
+                let node = view.nodes.get(id);
+                let can_claim = node.is_some_and(|it| !it.fitness.unclaimable.contains_key(group));
                 (has_group(*id, group), *id != own_id && can_claim)
             });
             let holding = match best {
