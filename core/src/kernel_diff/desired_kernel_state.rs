@@ -123,48 +123,35 @@ impl RealServerConfig {
     /// stored in Raft log entries.
     #[must_use]
     pub fn items(&self) -> Vec<(u64, Self)> {
-        let from_paths = |paths: Paths| Self { paths, ..Self::default() };
+        let with_key = |bare: Self| (bare.digest(), bare);
+        let path_item = |paths: Paths| with_key(Self { paths, ..Self::default() });
         let mut items = Vec::new();
-        let mut push_item = |bare: Self, add_prerequisites: &dyn Fn(&mut Self)| {
-            let (key, mut item) = (bare.digest(), bare);
-            add_prerequisites(&mut item);
-            items.push((key, item));
-        };
         for address in &self.addresses {
             let bare = Self { addresses: [*address].into(), ..Self::default() };
-            push_item(bare, &|item| {
-                if address.is_ipv4() {
-                    item.sysctls.clone_from(&self.sysctls);
-                }
-            });
+            let (key, mut item) = with_key(bare);
+            if address.is_ipv4() {
+                item.sysctls.clone_from(&self.sysctls);
+            }
+            items.push((key, item));
         }
         let Paths { tunnels, ports, rules, routes } = &self.paths;
         for (name, tunnel) in tunnels {
             let versions = [Tunnel { ipv6: false, ..*tunnel }, Tunnel { ipv4: false, ..*tunnel }];
-            for single_version in versions
-                .into_iter()
-                .filter(|single_version| single_version.ipv4 || single_version.ipv6)
-            {
-                push_item(
-                    from_paths(Paths {
-                        tunnels: [(name.clone(), single_version)].into(),
-                        ..Paths::default()
-                    }),
-                    &|_| {},
-                );
+            for single_version in versions.into_iter().filter(|it| it.ipv4 || it.ipv6) {
+                let tunnels = [(name.clone(), single_version)].into();
+                items.push(path_item(Paths { tunnels, ..Paths::default() }));
             }
         }
         for port in ports {
-            push_item(from_paths(Paths { ports: [*port].into(), ..Paths::default() }), &|_| {});
+            items.push(path_item(Paths { ports: [*port].into(), ..Paths::default() }));
         }
         for rule in rules {
-            let rule_routes = routes.iter().filter(|route| route.table == rule.table);
-            push_item(from_paths(Paths { rules: [*rule].into(), ..Paths::default() }), &|item| {
-                item.paths.routes.extend(rule_routes.clone());
-            });
+            let (key, mut item) = path_item(Paths { rules: [*rule].into(), ..Paths::default() });
+            item.paths.routes.extend(routes.iter().filter(|route| route.table == rule.table));
+            items.push((key, item));
         }
         for route in routes {
-            push_item(from_paths(Paths { routes: [*route].into(), ..Paths::default() }), &|_| {});
+            items.push(path_item(Paths { routes: [*route].into(), ..Paths::default() }));
         }
         items
     }

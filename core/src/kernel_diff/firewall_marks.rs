@@ -50,13 +50,7 @@ impl std::fmt::Display for MarkRule {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let ports: Vec<_> = self.ports.iter().map(ToString::to_string).collect();
         let addresses: Vec<_> = self.addresses.iter().map(ToString::to_string).collect();
-        let protocol = self.protocol.name();
-        write!(
-            f,
-            "mark {} for {protocol} {} of {}",
-            self.mark,
-            ports.join(", "),
-            addresses.join(", ")
-        )
+        let (mark, protocol) = (self.mark, self.protocol.name());
+        write!(f, "mark {mark} for {protocol} {} of {}", ports.join(", "), addresses.join(", "))
     }
 }

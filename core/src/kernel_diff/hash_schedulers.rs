@@ -128,13 +128,10 @@ impl RestingWeights {
                     Some(Destination { weight: 0, .. }) => written.get(address).copied(),
                     destination => destination.map(|it| it.weight),
                 };
-            if let Some(&zero_weight) =
-                desired.destinations.get(address).filter(|_| last_nonzero_weight != Some(weight))
-            {
-                actions.extend(
-                    [Destination { weight, ..zero_weight }, zero_weight]
-                        .map(|it| TableAction::SetDestination(key, *address, it)),
-                );
+            let Some(&zero_weight) = desired.destinations.get(address) else { continue };
+            if last_nonzero_weight != Some(weight) {
+                let steps = [Destination { weight, ..zero_weight }, zero_weight];
+                actions.extend(steps.map(|it| TableAction::SetDestination(key, *address, it)));
             }
         }
         self.0.insert(key, desired.resting.clone());

@@ -60,12 +60,7 @@ impl std::fmt::Display for ServiceKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match *self {
             Self::Address { protocol, address, port } => {
-                let protocol = match protocol {
-                    Protocol::Tcp => "tcp",
-                    Protocol::Udp => "udp",
-                    Protocol::Sctp => "sctp",
-                };
-                write!(f, "{protocol} {}", SocketAddr::new(address, port))
+                write!(f, "{} {}", protocol.name(), SocketAddr::new(address, port))
             }
             Self::Mark { ipv6: false, mark } => write!(f, "fwmark {mark}"),
             Self::Mark { ipv6: true, mark } => write!(f, "fwmark {mark} ipv6"),

@@ -312,11 +312,9 @@ fn plan_vip_additions(
 }
 
 fn plan_address_removal(out: &mut HostDiff, address: &Address, source: &str) {
-    out.record_addresses.insert((address.interface.clone(), address.address));
-    let action = HostAction::RemoveAddress {
-        interface: address.interface.clone(),
-        address: address.address,
-    };
+    let (interface, address) = (address.interface.clone(), address.address);
+    out.record_addresses.insert((interface.clone(), address));
+    let action = HostAction::RemoveAddress { interface, address };
     let reason = format!("created by lvsmesh, and not needed by {source}");
     out.removals.push(Op::new(action, reason));
 }

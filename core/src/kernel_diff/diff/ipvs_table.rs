@@ -49,14 +49,8 @@ pub(crate) fn diff(
     let mut out = TableDiff::default();
     let diff_one = |key: ServiceKey, out: &mut TableDiff| match desired.get(&key) {
         Some(desired_service) => {
-            diff_service(
-                key,
-                observed.get(&key),
-                desired_service,
-                owned.contains(&key),
-                source,
-                out,
-            );
+            let is_owned = owned.contains(&key);
+            diff_service(key, observed.get(&key), desired_service, is_owned, source, out);
             out.record.insert(key);
             out.settled.insert(key);
         }
@@ -76,10 +70,8 @@ pub(crate) fn diff(
     };
     match extent {
         Extent::All => {
-            for key in desired.keys() {
-                diff_one(*key, &mut out);
-            }
-            for key in observed.keys().filter(|key| !desired.contains_key(key)) {
+            let unwanted = observed.keys().filter(|key| !desired.contains_key(key));
+            for key in desired.keys().chain(unwanted) {
                 diff_one(*key, &mut out);
             }
         }

@@ -221,14 +221,13 @@ pub fn blocks(failed: &Action, next: &Action) -> bool {
     match failed {
         Action::Table(failed) => match failed {
             TableAction::AddService(service, _) => {
-                service_of_destination_action(next) == Some(service)
+                changes_real_server(next) && next.service() == Some(service)
             }
             // A failed drain is not a replacement for another real server, so it blocks nothing.
             TableAction::SetDestination(_, _, Destination { weight: 0, .. }) => false,
             // Old real servers stay until their replacements are in the table.
             TableAction::AddDestination(service, ..) | TableAction::SetDestination(service, ..) => {
-                drains_or_removes_real_server(next)
-                    && service_of_destination_action(next) == Some(service)
+                drains_or_removes_real_server(next) && next.service() == Some(service)
             }
             // Forwarding a VIP that is also on the local `lo` makes packets loop.
             TableAction::RemoveService(ServiceKey::Address { address: served, .. }) => {
@@ -292,20 +291,15 @@ fn needs_interface(action: &HostAction, link: &str) -> bool {
     }
 }
 
-const fn service_of_destination_action(action: &Action) -> Option<&ServiceKey> {
-    match action {
+const fn changes_real_server(action: &Action) -> bool {
+    matches!(
+        action,
         Action::Table(
-            TableAction::AddDestination(key, ..)
-            | TableAction::SetDestination(key, ..)
-            | TableAction::RemoveDestination(key, _),
-        ) => Some(key),
-        Action::Table(_)
-        | Action::Globals(_)
-        | Action::Host(_)
-        | Action::Path(_)
-        | Action::Marks(_)
-        | Action::Conntrack(_) => None,
-    }
+            TableAction::AddDestination(..)
+                | TableAction::SetDestination(..)
+                | TableAction::RemoveDestination(..)
+        )
+    )
 }
 
 const fn drains_or_removes_real_server(action: &Action) -> bool {
