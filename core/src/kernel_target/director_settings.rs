@@ -227,15 +227,10 @@ fn settings_from_document(document: &Document, roles: &GroupRoles) -> DirectorSe
     let local_vips =
         addresses.iter().copied().chain(document.routed().flat_map(Vip::served)).collect();
     let arp_settings = arp_sysctls(&local_vips).map(|(name, min)| (name, Want::AtLeast(min)));
+    let timeouts =
+        timeouts.into_iter().filter_map(|(kind, duration)| Some((kind, seconds(duration?))));
     DirectorSettings {
-        globals: WantedGlobals {
-            timeouts: timeouts
-                .into_iter()
-                .filter_map(|(kind, duration)| Some((kind, seconds(duration?))))
-                .collect(),
-            daemon,
-            both_roles,
-        },
+        globals: WantedGlobals { timeouts: timeouts.collect(), daemon, both_roles },
         sysctls: ipvs_sysctls.chain(arp_settings).collect(),
         marks,
         conntrack,
@@ -257,12 +252,8 @@ fn mark_rules(document: &Document) -> Marks {
                 service.served(vip).filter(|address| address.is_ipv6() == ipv6).collect();
             if !addresses.is_empty() {
                 let ports = merge_adjacent_ranges(&marking.ports);
-                marks.insert(MarkRule {
-                    mark: *mark,
-                    addresses,
-                    protocol: marking.protocol,
-                    ports,
-                });
+                let protocol = marking.protocol;
+                marks.insert(MarkRule { mark: *mark, addresses, protocol, ports });
             }
         }
     }

@@ -231,17 +231,7 @@ struct PoolViewBuilder {
 impl PoolViewBuilder {
     /// Adds a real server's result for one service address. A failure on any address marks it as not serving.
     fn add(&mut self, assessment: Assessment<'_>) {
-        let Assessment {
-            real_server,
-            node,
-            reporting_node,
-            serving,
-            reason,
-            is_intentional,
-            suspicion,
-            inputs,
-            ..
-        } = assessment;
+        let Assessment { real_server, serving, reason, is_intentional, inputs, .. } = assessment;
         let socket_addr = real_server.socket_addr();
         let existing =
             self.index_by_address.get(&socket_addr).and_then(|&index| self.views.get_mut(index));
@@ -256,13 +246,13 @@ impl PoolViewBuilder {
         self.views.push(RealServerView {
             address: socket_addr,
             weight: real_server.weight,
-            node: node.or(reporting_node).map(|node| node.name.clone()),
+            node: assessment.node.or(assessment.reporting_node).map(|node| node.name.clone()),
             failing: inputs.health_failure.is_some(),
             serving,
             reason,
             meant: is_intentional,
             drained: inputs.drain.is_some(),
-            suspect: suspicion.is_some(),
+            suspect: assessment.suspicion.is_some(),
             is_spare_family: false,
         });
     }

@@ -122,20 +122,11 @@ fn return_route(
     let table = TABLES.start() + u32::try_from(index).ok()?;
     let gateway =
         document.vips[index].served().find(|address| address.is_ipv6() == vip.is_ipv6())?;
-    let rules = service.reply_ports(real_server.port).into_iter().map(
-        |(protocol, PortRange { first, last })| Rule {
-            source: real_server.address,
-            protocol,
-            first,
-            last,
-            table,
-        },
-    );
-    Some(Paths {
-        rules: rules.collect(),
-        routes: [Route { table, gateway }].into(),
-        ..Paths::default()
-    })
+    let mut paths = Paths { routes: [Route { table, gateway }].into(), ..Paths::default() };
+    for (protocol, PortRange { first, last }) in service.reply_ports(real_server.port) {
+        paths.rules.insert(Rule { source: real_server.address, protocol, first, last, table });
+    }
+    Some(paths)
 }
 
 /// Whether the service uses NAT for any real server in `pools`, including sorry pools.

@@ -161,12 +161,10 @@ impl Marker {
             .map(|key| (*key, self.missing_since.get(key).copied().unwrap_or(now)))
             .collect();
         found.services.retain(|key| {
+            let missing_since = self.missing_since.get(key);
             // A backup may have its table only while it is master.
             groups.master(key) == Master::Router
-                || self
-                    .missing_since
-                    .get(key)
-                    .is_none_or(|since| now.since(*since) < ABANDON_TIMEOUT)
+                || missing_since.is_none_or(|since| now.since(*since) < ABANDON_TIMEOUT)
         });
 
         for key in found.services.extract_if(.., |key| groups.should_take(key, has_daemon)) {

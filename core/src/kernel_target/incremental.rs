@@ -182,13 +182,8 @@ impl CachedPlan {
         let touched = self.possibly_changed_pools(&old_state, state, &pools, is_director);
         let same_document = Arc::ptr_eq(old_document, new_document);
         if same_document && touched.is_empty() {
-            return Some(self.replace_services(
-                state,
-                roles,
-                is_director,
-                Table::new(),
-                &BTreeSet::new(),
-            ));
+            let (table, old_keys) = (Table::new(), BTreeSet::new());
+            return Some(self.replace_services(state, roles, is_director, table, &old_keys));
         }
         // Compares only the service definition. `touched` covers changes to its pool.
         let is_unchanged = |old: Option<&Service>, service: &Service| match known_changes {
@@ -200,6 +195,9 @@ impl CachedPlan {
         let mut lookup =
             LookupCache::with_real_server_configs(state, self.real_server_configs.take());
         let managed_addresses = lookup.member_addresses();
+        let managed_servers_of = |state: &State, service: &Service, pools: &[&Pool]| {
+            ManagedRealServers::for_pools(state, service, pools, &managed_addresses)
+        };
         let mut old_keys: BTreeSet<ServiceKey> = BTreeSet::new();
         let mut table = Table::new();
         let mut affected_services: Vec<(usize, &Service)> = Vec::new();
@@ -210,18 +208,12 @@ impl CachedPlan {
                 continue;
             }
             let service_pools = pool_tiers(&pools.new, index, service)?;
-            let managed_servers =
-                ManagedRealServers::for_pools(state, service, &service_pools, &managed_addresses);
+            let managed_servers = managed_servers_of(state, service, &service_pools);
             affects_nat |= forwarding_setup::uses_nat(state, service, service_pools.into_iter());
             match old {
                 Some(old) => {
                     let service_pools = pool_tiers(&pools.old, index, old)?;
-                    let old_managed_servers = ManagedRealServers::for_pools(
-                        &old_state,
-                        old,
-                        &service_pools,
-                        &managed_addresses,
-                    );
+                    let old_managed_servers = managed_servers_of(&old_state, old, &service_pools);
                     affects_nat |=
                         forwarding_setup::uses_nat(&old_state, old, service_pools.into_iter());
                     let all_unmanaged = managed_servers.is_none() && old_managed_servers.is_none();
@@ -241,9 +233,7 @@ impl CachedPlan {
                 continue;
             }
             let service_pools = pool_tiers(&pools.old, index, old)?;
-            if ManagedRealServers::for_pools(&old_state, old, &service_pools, &managed_addresses)
-                .is_some()
-            {
+            if managed_servers_of(&old_state, old, &service_pools).is_some() {
                 return None;
             }
             affects_nat |= forwarding_setup::uses_nat(&old_state, old, service_pools.into_iter());
@@ -254,14 +244,9 @@ impl CachedPlan {
             let real_server_config = &self.plan.real_server;
             for (index, service) in affected_services {
                 let (vip, pool) = lookup.document_index.vip_and_pool(index, service)?;
-                table.extend(virtual_services(
-                    &mut lookup,
-                    service,
-                    vip,
-                    pool,
-                    roles,
-                    real_server_config,
-                ));
+                let entries =
+                    virtual_services(&mut lookup, service, vip, pool, roles, real_server_config);
+                table.extend(entries);
             }
         }
         if affects_nat {
@@ -369,10 +354,8 @@ impl CachedPlan {
         let collect_shares = |state: &State| state.slow_starts().collect::<Vec<_>>();
         let (old_shares, new_shares) = (collect_shares(old_state), collect_shares(state));
         if old_shares != new_shares {
-            let slow_start_pools = old_shares
-                .iter()
-                .chain(&new_shares)
-                .filter_map(|share| state.document().pool(&share.pool));
+            let shares = old_shares.iter().chain(&new_shares);
+            let slow_start_pools = shares.filter_map(|share| state.document().pool(&share.pool));
             touched.extend(slow_start_pools.map(|pool| pool.name.as_str()));
         }
         let mut nodes = self.unconfirmed_nodes.clone();

@@ -59,17 +59,12 @@ impl Interfaces {
         if let Some(daemon) = &mut settings.globals.daemon {
             daemon.interface = self.local(&daemon.interface).to_owned();
         }
-        settings.sysctls = settings
-            .sysctls
-            .into_iter()
-            .map(|(name, want)| (self.localize_sysctl(name), want))
-            .collect();
+        let sysctls = settings.sysctls.into_iter();
+        settings.sysctls = sysctls.map(|(name, want)| (self.localize_sysctl(name), want)).collect();
         let replies = &mut settings.nat_replies;
-        replies.gateways = replies
-            .gateways
-            .iter()
-            .map(|(family, name)| (*family, self.local(name).to_owned()))
-            .collect();
+        let gateways = replies.gateways.iter();
+        replies.gateways =
+            gateways.map(|(family, name)| (*family, self.local(name).to_owned())).collect();
         replies.outer_interfaces =
             replies.outer_interfaces.iter().map(|name| self.local(name).to_owned()).collect();
         for name in replies.holder_routes.iter_mut().flat_map(|route| &mut route.interface) {

@@ -29,25 +29,18 @@ pub fn required_listen_addresses(state: &State, member: &Member) -> BTreeSet<Lis
         let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
         for pool in document_index.pool_and_sorry_pools(pool) {
             let real_servers = state.real_servers(pool);
-            for real_server in real_servers
-                .iter()
-                .filter(|real_server| member.addresses.contains(&real_server.address))
-            {
+            let own = real_servers.iter().filter(|it| member.addresses.contains(&it.address));
+            for real_server in own {
                 let keeps_destination = service.forwarding_to(real_server).keeps_ports();
                 let port = service.destination(real_server.socket_addr()).port();
-                let served = service.served(vip);
-                let usable_vips = served.filter(|vip| {
-                    can_serve_vip(
-                        service,
-                        real_server,
-                        *vip,
-                        allows_mixed_families(document, real_servers, *vip),
-                    )
-                });
-                addresses.extend(usable_vips.map(|vip| {
-                    let address = if keeps_destination { vip } else { real_server.address };
-                    ListenAddress { protocol, at: SocketAddr::new(address, port) }
-                }));
+                for vip in service.served(vip) {
+                    let mixed = allows_mixed_families(document, real_servers, vip);
+                    if can_serve_vip(service, real_server, vip, mixed) {
+                        let address = if keeps_destination { vip } else { real_server.address };
+                        addresses
+                            .insert(ListenAddress { protocol, at: SocketAddr::new(address, port) });
+                    }
+                }
             }
         }
     }

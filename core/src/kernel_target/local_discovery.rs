@@ -39,10 +39,8 @@ pub fn servers_awaiting_setup(
     found: &[RealServer],
 ) -> BTreeSet<SocketAddr> {
     let (mut next, mut waiting) = (state.clone(), BTreeSet::new());
-    next.apply_locally(
-        0,
-        Command::Discovered(merge_discovery_result(pool, Ok(found.to_vec()), None)),
-    );
+    let discovered = merge_discovery_result(pool, Ok(found.to_vec()), None);
+    next.apply_locally(0, Command::Discovered(discovered));
     let (document, mut lookup) = (next.document(), LookupCache::new(&next));
     let Some(pool) = document.pool(pool) else { return waiting };
     for service in services_using(document, &pool.name) {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use super::directors_in_pools::{gets_vip_packets, has_several_directors};
 use super::document_index::DocumentIndex;
-use super::forwarding_setup;
+use super::forwarding_setup::required_config;
 use crate::kernel_diff::{RealServerConfig, arp_sysctls};
 use crate::model::address_families::{allows_mixed_families, can_serve_vip};
 use crate::model::{Document, Forwarding, Member, NodeId};
@@ -91,16 +91,9 @@ pub(super) fn plan_real_server_configs<'a>(
                     for address in service.served(vip) {
                         let mixed = allows_mixed_families(document, real_servers, address);
                         if can_serve_vip(service, real_server, address, mixed) {
-                            config.paths.merge(
-                                forwarding_setup::required_config(
-                                    document,
-                                    service,
-                                    address,
-                                    real_server,
-                                    member,
-                                )
-                                .paths,
-                            );
+                            let required =
+                                required_config(document, service, address, real_server, member);
+                            config.paths.merge(required.paths);
                         }
                     }
                 }

@@ -114,11 +114,8 @@ impl<'a> Tier<'a> {
 
     fn activate(&mut self, state: &State) {
         self.is_active = true;
-        for assessment in self
-            .assessments
-            .iter_mut()
-            .filter(|assessment| assessment.serving && assessment.real_server.weight > 0)
-        {
+        let serving = self.assessments.iter_mut().filter(|it| it.serving);
+        for assessment in serving.filter(|it| it.real_server.weight > 0) {
             let share =
                 state.slow_start_tenths(&self.pool.name, assessment.real_server.socket_addr());
             let slow_start_reason =
