@@ -19,7 +19,7 @@ use crate::discovery::unlisted_reason;
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
 use crate::kernel_diff::{ServiceKey, Table};
-use crate::model::{By, Check, NodeId, NodeName, Pool, PoolSource, Service, text};
+use crate::model::{By, Check, NodeId, NodeName, Pool, PoolSource, RealServer, Service, text};
 use crate::state::State;
 
 /// Weight explanations for one pool of a service: the primary pool or a sorry pool.
@@ -119,31 +119,27 @@ pub fn explain_weights(state: &State, service: &str) -> Option<Vec<PoolExplanati
             }
         }
     }
-    let finished = pools.into_iter().zip(explanations).map(
-        |(pool, (mut pool_explanation, mut by_address))| {
-            let in_pool_order = state.real_servers(pool).iter().map(|real_server| {
-                by_address.remove(&real_server.socket_addr()).unwrap_or_else(|| {
-                    let socket_addr = real_server.socket_addr();
-                    let obstacle = match unlisted_reason(state, pool, socket_addr) {
-                        Some(reason) => ExplanationStep::blocking("drain", reason, ""),
-                        None => ExplanationStep::blocking(
-                            "vip",
-                            family_mismatch_reason(socket_addr),
-                            "",
-                        ),
-                    };
-                    let links = vec![
-                        explain_weight_source(state, pool, real_server.weight, socket_addr),
-                        obstacle,
-                    ];
-                    WeightExplanation { address: socket_addr, node: None, weight: None, links }
-                })
-            });
-            pool_explanation.real_servers = in_pool_order.collect();
-            pool_explanation
-        },
-    );
-    Some(finished.collect())
+    let mut finished = Vec::new();
+    for (pool, (mut pool_explanation, mut by_address)) in pools.into_iter().zip(explanations) {
+        for real_server in state.real_servers(pool) {
+            let assessed = by_address.remove(&real_server.socket_addr());
+            let explanation = assessed.unwrap_or_else(|| explain_unused(state, pool, real_server));
+            pool_explanation.real_servers.push(explanation);
+        }
+        finished.push(pool_explanation);
+    }
+    Some(finished)
+}
+
+/// Explains a real server that no address of the service can use.
+fn explain_unused(state: &State, pool: &Pool, real_server: &RealServer) -> WeightExplanation {
+    let address = real_server.socket_addr();
+    let obstacle = match unlisted_reason(state, pool, address) {
+        Some(reason) => ExplanationStep::blocking("drain", reason, ""),
+        None => ExplanationStep::blocking("vip", family_mismatch_reason(address), ""),
+    };
+    let links = vec![explain_weight_source(state, pool, real_server.weight, address), obstacle];
+    WeightExplanation { address, node: None, weight: None, links }
 }
 
 /// Returns the desired IPVS entries of one service on `director`, as [`plan_node`](super::plan_node()) computes them.
@@ -202,16 +198,13 @@ fn explain_real_server(
     reason: &str,
     assessment: &Assessment<'_>,
 ) -> WeightExplanation {
-    let Assessment { real_server, node, serving, kept_by_min_healthy, inputs, .. } = assessment;
+    let Assessment { real_server, node, serving, inputs, .. } = assessment;
     let socket_addr = real_server.socket_addr();
     let drain = match inputs.drain {
         Some((place, drain)) => {
             let remedy = format!("undrain it with `lvsctl undrain {place}`");
-            ExplanationStep::blocking(
-                "drain",
-                describe_drain(drain, place.service.as_deref()),
-                remedy,
-            )
+            let description = describe_drain(drain, place.service.as_deref());
+            ExplanationStep::blocking("drain", description, remedy)
         }
         None => match unlisted_reason(state, tier.pool, socket_addr) {
             Some(reason) if state.removal(&tier.pool.name, socket_addr).is_some() => {
@@ -220,40 +213,24 @@ fn explain_real_server(
             Some(_) | None => ExplanationStep::passing("drain", "not drained"),
         },
     };
+    let name = &tier.pool.name;
     let pool = match tier.is_active {
-        true => ExplanationStep::passing("pool", format!("{} serves", tier.pool.name)),
-        false => ExplanationStep::blocking(
-            "pool",
-            format!("{} does not serve: {reason}", tier.pool.name),
-            "",
-        ),
+        true => ExplanationStep::passing("pool", format!("{name} serves")),
+        false => ExplanationStep::blocking("pool", format!("{name} does not serve: {reason}"), ""),
     };
-    let verdict = inputs.active_override.map(|active_override| active_override.verdict);
-    let weight = match verdict {
-        Some(Verdict::Weight(_)) => ExplanationStep::passing(
-            "weight",
-            explain_weight_source(state, tier.pool, inputs.listed_weight, socket_addr).what,
-        ),
-        Some(Verdict::Up | Verdict::Down) | None => {
-            explain_weight_source(state, tier.pool, inputs.listed_weight, socket_addr)
-        }
-    };
-    let active_override = inputs.active_override.zip(state.overridden_at(real_server));
+    let mut weight = explain_weight_source(state, tier.pool, inputs.listed_weight, socket_addr);
+    if inputs.active_override.is_some_and(|it| matches!(it.verdict, Verdict::Weight(_))) {
+        weight = ExplanationStep::passing("weight", weight.what);
+    }
     let mut links = vec![weight, drain];
-    links.extend(
-        active_override
-            .map(|(active_override, place)| explain_override(active_override, &place.to_string())),
-    );
+    if let Some((active_override, place)) =
+        inputs.active_override.zip(state.overridden_at(real_server))
+    {
+        links.push(explain_override(active_override, &place.to_string()));
+    }
     links.push(match assessment.suspicion {
         Some(suspicion) => explain_suspicion(suspicion),
-        None => explain_health_checks(
-            state,
-            tier,
-            inputs.health_failure,
-            *kept_by_min_healthy,
-            verdict,
-            (socket_addr, node.is_some()),
-        ),
+        None => explain_health_checks(state, tier, assessment),
     });
     links.push(match assessment.reporting_node.filter(|_| inputs.obstacle.is_none()) {
         Some(reporter) => ExplanationStep::passing(
@@ -363,65 +340,41 @@ fn describe_check(check: &Check, has_agent: bool) -> String {
     format!("{}{runner}", check.kind.name())
 }
 
-/// Explains a real server's health check result. `verdict` is an operator's override, which may replace it.
+/// Explains a real server's health check result, which an operator's override may replace.
 fn explain_health_checks(
     state: &State,
     tier: &Tier<'_>,
-    fault: Option<&Unhealthy>,
-    kept_by_min_healthy: bool,
-    verdict: Option<Verdict>,
-    (socket_addr, has_agent): (SocketAddr, bool),
+    assessment: &Assessment<'_>,
 ) -> ExplanationStep {
-    let kinds: Vec<String> = tier
-        .pool
-        .checks
-        .iter()
-        .filter(|check| check.is_for(socket_addr))
-        .map(|check| describe_check(check, has_agent))
-        .collect();
+    let Assessment { real_server, node, kept_by_min_healthy, inputs, .. } = assessment;
+    let socket_addr = real_server.socket_addr();
+    let passing = |description: String| ExplanationStep::passing("check", description);
+    let checks = tier.pool.checks.iter().filter(|check| check.is_for(socket_addr));
+    let kinds: Vec<String> = checks.map(|check| describe_check(check, node.is_some())).collect();
     if kinds.is_empty() {
         let scope = if tier.pool.checks.is_empty() { "" } else { " for this real server" };
-        return ExplanationStep::passing(
-            "check",
-            format!("pool {} has none{scope}", tier.pool.name),
-        );
+        return passing(format!("pool {} has none{scope}", tier.pool.name));
     }
     let kind = kinds.join(", ");
-    let format_since = || {
-        let address = socket_addr.to_string();
-        down_since_suffix(state, |event| {
-            event.pool == tier.pool.name && event.real_server == address
-        })
-    };
-    let since = if fault.is_some() { format_since() } else { String::new() };
-    match fault {
-        None => ExplanationStep::passing("check", format!("{kind}: passing")),
-        Some(fault) if matches!(verdict, Some(Verdict::Up | Verdict::Down)) => {
-            ExplanationStep::passing(
-                "check",
-                format!("{kind}: {fault}{since}; overridden by an operator"),
-            )
-        }
-        Some(fault) if kept_by_min_healthy && tier.is_active => {
-            let min_healthy = tier.pool.min_healthy;
-            ExplanationStep::passing(
-                "check",
-                format!("{kind}: {fault}{since}; kept by min_healthy {min_healthy}"),
-            )
-        }
-        Some(fault @ Unhealthy::Unprobed) => ExplanationStep::blocking(
-            "check",
-            format!("{kind}: {fault}"),
-            "wait for the first result of the health check",
-        ),
-        Some(fault) => {
-            let on_agent = matches!(fault, Unhealthy::FailedOnAgent(_));
-            let checker = if on_agent { "its agent" } else { "the directors" };
-            let remedy = format!(
-                "check why {socket_addr} does not respond to {checker}; if the health check is wrong, run `lvsctl override {socket_addr} --up`"
-            );
-            ExplanationStep::blocking("check", format!("{kind}: {fault}{since}"), remedy)
-        }
+    let Some(fault) = inputs.health_failure else { return passing(format!("{kind}: passing")) };
+    let address = socket_addr.to_string();
+    let is_own_event = |event: &Event| event.pool == tier.pool.name && event.real_server == address;
+    let failure = format!("{kind}: {fault}{}", down_since_suffix(state, is_own_event));
+    if inputs.active_override.is_some_and(|it| matches!(it.verdict, Verdict::Up | Verdict::Down)) {
+        passing(format!("{failure}; overridden by an operator"))
+    } else if *kept_by_min_healthy && tier.is_active {
+        passing(format!("{failure}; kept by min_healthy {}", tier.pool.min_healthy))
+    } else if *fault == Unhealthy::Unprobed {
+        let remedy = "wait for the first result of the health check";
+        ExplanationStep::blocking("check", format!("{kind}: {fault}"), remedy)
+    } else {
+        let on_agent = matches!(fault, Unhealthy::FailedOnAgent(_));
+        let checker = if on_agent { "its agent" } else { "the directors" };
+        let remedy = format!(
+            "check why {socket_addr} does not respond to {checker}; if the health check is wrong, run \
+             `lvsctl override {socket_addr} --up`"
+        );
+        ExplanationStep::blocking("check", failure, remedy)
     }
 }
 
@@ -449,19 +402,14 @@ fn explain_machine_setup(
         report.is_some_and(|report| report.is_adopted())
     };
     let Some(Obstacle { description, remedy: remedy_kind }) = obstacle else {
-        return match node {
-            Some(node) if is_adopted(node) => ExplanationStep::passing(
-                "agent",
-                format!(
-                    "{node} has not reported readiness yet, and keeps the traffic that it had before it joined"
-                ),
+        let description = match node {
+            Some(node) if is_adopted(node) => format!(
+                "{node} has not reported readiness yet, and keeps the traffic that it had before it joined"
             ),
-            Some(node) => ExplanationStep::passing("agent", format!("{node} is ready")),
-            None => ExplanationStep::passing(
-                "agent",
-                "no agent on this machine; its VIP setup is not verified",
-            ),
+            Some(node) => format!("{node} is ready"),
+            None => "no agent on this machine; its VIP setup is not verified".to_owned(),
         };
+        return ExplanationStep::passing("agent", description);
     };
     let doctor_hint = node.map(|node| format!("diagnose it with `lvsctl doctor {node}`"));
     let remedy = match (remedy_kind, doctor_hint) {
