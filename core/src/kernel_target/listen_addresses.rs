@@ -37,8 +37,8 @@ pub fn required_listen_addresses(state: &State, member: &Member) -> BTreeSet<Lis
                     let mixed = allows_mixed_families(document, real_servers, vip);
                     if can_serve_vip(service, real_server, vip, mixed) {
                         let address = if keeps_destination { vip } else { real_server.address };
-                        addresses
-                            .insert(ListenAddress { protocol, at: SocketAddr::new(address, port) });
+                        let at = SocketAddr::new(address, port);
+                        addresses.insert(ListenAddress { protocol, at });
                     }
                 }
             }

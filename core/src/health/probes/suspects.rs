@@ -91,9 +91,9 @@ impl Suspects {
                     })
                 };
                 let queries = checks.map(|(query, _)| query).filter(|it| takes_hints(it));
+                let failed = queries.filter(has_failed);
                 let failure = || Failure { cause: cause.to_owned(), recheck_at: Some(Mono(0)) };
-                self.failures
-                    .extend(queries.filter(has_failed).map(|query| (query.clone(), failure())));
+                self.failures.extend(failed.map(|query| (query.clone(), failure())));
             }
         }
         self.failures.retain(|query, _| {
