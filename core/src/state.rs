@@ -405,7 +405,7 @@ impl State {
         Rejection::Stale { expected, actual: self.revision(), since: since.cloned().collect() }
     }
 
-    fn record_readiness(&mut self, readiness: Readiness) -> Outcome {
+    fn record_readiness(&mut self, readiness: Readiness) {
         // Ignore reports from a node that has since been removed.
         if let Some(member) = self.members.get(&readiness.node) {
             let fault = readiness.fault.clone();
@@ -417,10 +417,9 @@ impl State {
                 self.events.emit(Event { node, reason, ..Event::new(kind) });
             }
         }
-        Outcome::Noted
     }
 
-    fn record_health(&mut self, changes: Vec<HealthChange>) -> Outcome {
+    fn record_health(&mut self, changes: Vec<HealthChange>) {
         for HealthChange { pool, real_server, fault } in changes {
             // A health result may be committed after the document that removes the health check.
             let fault = fault.filter(|_| self.is_health_checked(&pool, real_server));
@@ -445,7 +444,6 @@ impl State {
                 self.events.emit(Event { pool, real_server, reason, ..Event::new(kind) });
             }
         }
-        Outcome::Noted
     }
 
     /// Returns why a real server is down, according to its health check or its discovery source.
@@ -528,7 +526,7 @@ impl State {
         &mut self,
         places: &[Place],
         update: impl FnOnce(&mut DrainsAndOverrides, &mut Events),
-    ) -> Outcome {
+    ) {
         let slow_start_pools =
             self.document().pools.iter().filter(|pool| pool.slow_start.is_some());
         let affected = slow_start_pools.flat_map(|pool| {
@@ -547,7 +545,6 @@ impl State {
         for (key, was_inactive) in affected {
             self.update_slow_start(key, was_inactive);
         }
-        Outcome::Noted
     }
 
     /// Whether the real server gets no new connections. `None` if it is not in a pool with a slow start.

@@ -69,121 +69,98 @@ impl State {
     }
 
     pub(super) fn execute_command(&mut self, command: Command, unix_ms: u64) -> Outcome {
+        self.try_execute_command(command, unix_ms).unwrap_or_else(Outcome::Rejected)
+    }
+
+    fn try_execute_command(
+        &mut self,
+        command: Command,
+        unix_ms: u64,
+    ) -> Result<Outcome, Rejection> {
         match command {
             Command::Audited { record: act, command } => {
-                self.execute_audited(act, command.map(|command| *command), unix_ms)
+                return Ok(self.execute_audited(act, command.map(|command| *command), unix_ms));
             }
             Command::AddOperator { operator, unix_ms } => {
-                match self.operators.add(operator, unix_ms) {
-                    true => Outcome::Noted,
-                    false => Outcome::Rejected(Rejection::TooManyOperators),
+                if !self.operators.add(operator, unix_ms) {
+                    return Err(Rejection::TooManyOperators);
                 }
             }
-            Command::RevokeOperator { which } => match self.operators.revoke(&which) {
-                true => Outcome::Noted,
-                false => Outcome::Rejected(Rejection::UnknownOperator { which }),
-            },
+            Command::RevokeOperator { which } => {
+                if !self.operators.revoke(&which) {
+                    return Err(Rejection::UnknownOperator { which });
+                }
+            }
             Command::Apply(apply) => {
-                let outcome = self.apply_and_confirm_pending(apply.author.clone(), |state| {
+                return self.apply_and_confirm_pending(apply.author.clone(), |state| {
                     state.replace_document(apply, RemovalDrain::Cut)
                 });
-                outcome.unwrap_or_else(Outcome::Rejected)
             }
             Command::Amend(amend) => {
-                let outcome = self.apply_and_confirm_pending(amend.author.clone(), |state| {
+                return self.apply_and_confirm_pending(amend.author.clone(), |state| {
                     state.apply_document_delta(amend)
                 });
-                outcome.unwrap_or_else(Outcome::Rejected)
             }
-            Command::ApplyPending(change) => {
-                self.apply_tentative_change(change, unix_ms).unwrap_or_else(Outcome::Rejected)
+            Command::ApplyPending(change) => return self.apply_tentative_change(change, unix_ms),
+            Command::Confirmation { revision, update } => {
+                return self.update_pending_change(revision, update, unix_ms);
             }
-            Command::Confirmation { revision, update } => self
-                .update_pending_change(revision, update, unix_ms)
-                .unwrap_or_else(Outcome::Rejected),
-            Command::Admit(candidate) => Outcome::Admitted { id: self.admit_member(candidate) },
-            Command::Remove { name, vacates } => {
-                self.remove_member_by_name(name, vacates).unwrap_or_else(Outcome::Rejected)
+            Command::Admit(candidate) => {
+                return Ok(Outcome::Admitted { id: self.admit_member(candidate) });
             }
-            Command::Enrol(enrol) => self.admit_with_token(enrol).unwrap_or_else(Outcome::Rejected),
+            Command::Remove { name, vacates } => return self.remove_member_by_name(name, vacates),
+            Command::Enrol(enrol) => return self.admit_with_token(enrol),
             Command::CreateToken { token, unix_ms } => {
                 if self.rules().evicts_tokens {
                     self.join_tokens.evict_unusable_tokens_if_full(unix_ms);
                 }
-                match self.join_tokens.create(token, unix_ms) {
-                    true => Outcome::Noted,
-                    false => Outcome::Rejected(Rejection::TooManyTokens),
+                if !self.join_tokens.create(token, unix_ms) {
+                    return Err(Rejection::TooManyTokens);
                 }
             }
-            Command::RevokeToken { id } => match self.join_tokens.revoke(&id) {
-                Ok(()) => Outcome::Noted,
-                Err(refusal) => Outcome::Rejected(refusal.into()),
-            },
+            Command::RevokeToken { id } => self.join_tokens.revoke(&id)?,
             Command::Ready(readiness) => self.record_readiness(readiness),
             Command::Reports(reports) => {
-                reports.into_iter().for_each(|readiness| drop(self.record_readiness(readiness)));
-                Outcome::Noted
+                reports.into_iter().for_each(|readiness| self.record_readiness(readiness));
             }
             Command::Health(changes) => self.record_health(changes),
-            Command::Suspect(changes) => {
-                self.record_suspects(changes);
-                Outcome::Noted
-            }
+            Command::Suspect(changes) => self.record_suspects(changes),
             Command::Addresses { node, addresses } => {
                 self.record_addresses(node, addresses);
                 self.prune_removed_addresses();
-                Outcome::Noted
             }
-            Command::DynamicWeights(ratings) => {
-                self.record_dynamic_weights(ratings);
-                Outcome::Noted
-            }
-            Command::SlowStart(shares) => {
-                self.slow_starts.advance(shares);
-                Outcome::Noted
-            }
-            Command::Discovered(discovered) => {
-                self.record_discovery_result(discovered);
-                Outcome::Noted
-            }
-            Command::EndRemovals(ended) => {
-                self.end_removals(&ended);
-                Outcome::Noted
-            }
+            Command::DynamicWeights(ratings) => self.record_dynamic_weights(ratings),
+            Command::SlowStart(shares) => self.slow_starts.advance(shares),
+            Command::Discovered(discovered) => self.record_discovery_result(discovered),
+            Command::EndRemovals(ended) => self.end_removals(&ended),
             Command::Drain { places, drain } => {
                 self.update_drains_and_overrides(&places, |drains_and_overrides, events| {
                     drains_and_overrides.set_drain(&places, drain.as_ref(), events);
-                })
+                });
             }
             Command::Rebooted { places } => {
                 self.update_drains_and_overrides(&places, |drains_and_overrides, events| {
                     drains_and_overrides.end_reboot_drains(&places, events);
-                })
+                });
             }
             Command::Override { places, value: new } => {
                 self.update_drains_and_overrides(&places, |drains_and_overrides, _| {
                     drains_and_overrides.overrides.set(&places, new.as_ref());
-                })
+                });
             }
             Command::EndOverrides { unix_ms } => self.update_drains_and_overrides(
                 &self.drains_and_overrides.expired_overrides(unix_ms),
                 |drains_and_overrides, _| drains_and_overrides.overrides.remove_expired(unix_ms),
             ),
-            Command::Authority(rotation_step) => {
-                match self.authorities.apply_step(rotation_step) {
-                    Effect::None => {}
-                    Effect::SignerChanged => {
-                        self.join_tokens.revoke_all();
-                        self.operators.mark_outgoing(self.authorities.signer().map(|it| it.pin));
-                    }
-                    Effect::OldCaRetired => self.operators.remove_outgoing(),
+            Command::Authority(rotation_step) => match self.authorities.apply_step(rotation_step) {
+                Effect::None => {}
+                Effect::SignerChanged => {
+                    self.join_tokens.revoke_all();
+                    self.operators.mark_outgoing(self.authorities.signer().map(|it| it.pin));
                 }
-                Outcome::Noted
-            }
-            Command::LeaseKey(step) => {
-                self.lease_keys.apply_step(step, self.last_to_leave());
-                Outcome::Noted
-            }
+                Effect::OldCaRetired => self.operators.remove_outgoing(),
+            },
+            Command::LeaseKey(step) => self.lease_keys.apply_step(step, self.last_to_leave()),
             Command::Routes { node, mut reports } => {
                 reports.retain(|it| self.document().routed().any(|vip| vip.name == it.group));
                 if let Some(director) = self.members.get(&node) {
@@ -194,10 +171,9 @@ impl State {
                         &mut self.events,
                     );
                 }
-                Outcome::Noted
             }
             Command::DrainDirector { name, .. } if self.member_by_name(&name).is_none() => {
-                Outcome::Rejected(Rejection::UnknownNode { name })
+                return Err(Rejection::UnknownNode { name });
             }
             Command::DrainDirector { name, drain } => {
                 if self.rules().reports_operator_actions
@@ -209,28 +185,16 @@ impl State {
                     Some(drain) => self.routes.drains.insert(name, drain),
                     None => self.routes.drains.remove(&name),
                 };
-                Outcome::Noted
             }
             Command::SetFleetId(id) => {
                 self.fleet_id.get_or_insert(id);
-                Outcome::Noted
             }
-            Command::Adapt(step) => {
-                self.advance_adaptive_policy(step);
-                Outcome::Noted
-            }
-            Command::SetDown { node, is_down } => {
-                self.set_down(node, is_down);
-                Outcome::Noted
-            }
-            Command::Merge(merge) => {
-                self.merge_journal(&merge);
-                Outcome::Noted
-            }
+            Command::Adapt(step) => self.advance_adaptive_policy(step),
+            Command::SetDown { node, is_down } => self.set_down(node, is_down),
+            Command::Merge(merge) => self.merge_journal(&merge),
             Command::Finalize { level } => {
                 self.inherit_full_forwarding(level);
                 self.raise_cluster_version(level);
-                Outcome::Noted
             }
             Command::Observed(facts) => {
                 self.raise_cluster_version(IMPLIED_VERSION);
@@ -243,9 +207,9 @@ impl State {
                 if self.follows_holder_silently() {
                     self.events.discard_staged_default_holder();
                 }
-                Outcome::Noted
             }
         }
+        Ok(Outcome::Noted)
     }
 
     /// Executes an operator's request at most once, and records its author unless it was rejected or changed nothing.
