@@ -48,6 +48,7 @@ use std::sync::Arc;
 pub use adaptive_policy::{AdaptivePolicy, StrictRollout};
 pub(crate) use audit_log::AuditLog;
 
+use derive_events::server_event;
 pub(crate) use document_diff::DocumentDiff;
 use drains_and_overrides::DrainsAndOverrides;
 use dynamic_weights::DynamicWeights;
@@ -439,9 +440,7 @@ impl State {
             let was_failing = previous.is_some_and(|previous| previous != Unhealthy::Unprobed);
             if was_failing != fault.is_some() {
                 let kind = if was_failing { Kind::RealServerUp } else { Kind::RealServerDown };
-                let (pool, real_server) = (key.0, key.1.to_string());
-                let reason = fault.map(|fault| fault.to_string()).unwrap_or_default();
-                self.events.emit(Event { pool, real_server, reason, ..Event::new(kind) });
+                self.events.emit(server_event(kind, key, fault.map(|fault| fault.to_string())));
             }
         }
     }

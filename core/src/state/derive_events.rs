@@ -1,6 +1,7 @@
 //! Derives events from log entries.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::event_log::{AffectedPools, Events, NotificationProgress};
@@ -27,6 +28,16 @@ pub(super) fn director_drain_event(director: &str, drain: Option<&Drain>) -> Eve
         message: drain.message.clone(),
         ..Event::new(Kind::DirectorDrained)
     }
+}
+
+/// An event about one real server of a pool.
+pub(super) fn server_event(
+    kind: Kind,
+    (pool, address): (String, SocketAddr),
+    reason: Option<String>,
+) -> Event {
+    let reason = reason.unwrap_or_default();
+    Event { pool, real_server: address.to_string(), reason, ..Event::new(kind) }
 }
 
 impl Events {
@@ -111,12 +122,8 @@ impl Events {
                 reported.yields = None;
                 let from = std::mem::replace(&mut reported.holder, node.clone());
                 reported.unheld = false;
-                Event {
-                    node,
-                    from,
-                    reason,
-                    ..holder_event(Kind::VipsMoved, &SetName::DEFAULT, document)
-                }
+                let event = holder_event(Kind::VipsMoved, &SetName::DEFAULT, document);
+                Event { node, from, reason, ..event }
             }
             Fact::HoldsSet { set, node, why } => {
                 let (node, event) = (name(node), holder_event(Kind::VipsMoved, &set, document));
@@ -142,14 +149,12 @@ impl Events {
                 Event { reason: why, ..holder_event(Kind::VipsLost, &SetName::DEFAULT, document) }
             }
             Fact::Silent(node) => {
-                let event = Event { node: name(node), ..Event::new(Kind::NodeLost) };
                 self.reported.silent.push(node);
-                event
+                Event { node: name(node), ..Event::new(Kind::NodeLost) }
             }
             Fact::Answers(node) => {
-                let event = Event { node: name(node), ..Event::new(Kind::NodeBack) };
                 self.reported.silent.retain(|silent| *silent != node);
-                event
+                Event { node: name(node), ..Event::new(Kind::NodeBack) }
             }
             Fact::Differs { node, what } => {
                 self.reported.differing.push(node);
@@ -166,15 +171,12 @@ impl Events {
                 } else {
                     format!("{new_repairs} changes, the last: {last}")
                 };
-                let event = Event { node: name(node), reason, ..Event::new(Kind::DriftRepaired) };
                 self.reported.repaired.insert(node, (run, count));
-                event
+                Event { node: name(node), reason, ..Event::new(Kind::DriftRepaired) }
             }
             Fact::Ends { node, end_ms, what } => {
-                let event =
-                    Event { node: name(node), reason: what, ..Event::new(Kind::CertificateEnds) };
                 self.reported.ending.insert(node, end_ms);
-                event
+                Event { node: name(node), reason: what, ..Event::new(Kind::CertificateEnds) }
             }
             Fact::Fails { partner, why } => {
                 self.reported.failing.insert(partner.clone());
@@ -245,10 +247,9 @@ impl Events {
                 let names: BTreeSet<&str> =
                     document.pools.iter().map(|pool| pool.name.as_str()).collect();
                 self.reported.pools.retain(|name, _| names.contains(name.as_str()));
-                document
-                    .pools
-                    .iter()
-                    .for_each(|pool| self.emit_pool_quorum_change(document, pool, &pool_weights));
+                for pool in &document.pools {
+                    self.emit_pool_quorum_change(document, pool, &pool_weights);
+                }
             }
         }
         self.commit_staged(unix_ms, keeps_older_events);
@@ -290,8 +291,7 @@ impl Events {
                         "the available weight is {available}, below the required {required}"
                     ),
                 };
-                let sorry_pool =
-                    pool.sorry.as_ref().and_then(|sorry| document.pool(sorry.pool.as_deref()?));
+                let sorry_pool = pool.sorry_pool().and_then(|name| document.pool(name));
                 let sorry_pool = sorry_pool.filter(|sorry| {
                     let (available, required) = pool_weights(sorry);
                     available >= required

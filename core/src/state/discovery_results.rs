@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use super::derive_events::server_event;
 use super::event_log::AffectedPools;
 use super::{State, discovery_reported_health};
 use crate::command::{Discovered, SourceStatus};
-use crate::events::{Event, Kind};
+use crate::events::Kind;
 use crate::model::{Discovery, Document, Pool, PoolSource, RealServer};
 
 impl State {
@@ -31,9 +32,7 @@ impl State {
             }
             let reason = self.fault(&pool, address).map(ToString::to_string);
             let kind = if reason.is_some() { Kind::RealServerDown } else { Kind::RealServerUp };
-            let (pool, real_server, reason) =
-                (pool.clone(), address.to_string(), reason.unwrap_or_default());
-            self.events.emit(Event { pool, real_server, reason, ..Event::new(kind) });
+            self.events.emit(server_event(kind, (pool.clone(), address), reason));
         }
     }
 

@@ -79,11 +79,8 @@ impl State {
         } else {
             format!("a machine at {} took the place of the one at {}", candidate.grpc, old.grpc)
         };
-        self.events.emit(Event {
-            node: old.name.clone(),
-            reason,
-            ..Event::new(Kind::NodeReplaced)
-        });
+        let node = old.name.clone();
+        self.events.emit(Event { node, reason, ..Event::new(Kind::NodeReplaced) });
     }
 
     pub(super) fn admit_with_token(&mut self, enrol: Enrol) -> Result<Outcome, Rejection> {

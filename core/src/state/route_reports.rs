@@ -62,12 +62,8 @@ impl Routes {
         }
         for ((announcement, reason), groups) in changes {
             let (node, target) = (director.to_owned(), groups.join(", "));
-            events.emit(Event {
-                node,
-                target,
-                reason,
-                ..Event::new(route_event_kind(announcement))
-            });
+            let kind = route_event_kind(announcement);
+            events.emit(Event { node, target, reason, ..Event::new(kind) });
         }
     }
 

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use super::State;
+use super::derive_events::server_event;
 use crate::command::HealthChange;
-use crate::events::{Event, Kind};
+use crate::events::Kind;
 
 impl State {
     /// Returns why a real server is suspect, if it is.
@@ -56,9 +57,7 @@ impl State {
             if previous.is_some() != cause.is_some() {
                 let kind =
                     if cause.is_some() { Kind::RealServerSuspect } else { Kind::RealServerCleared };
-                let (pool, real_server, reason) =
-                    (key.0, key.1.to_string(), cause.unwrap_or_default());
-                self.events.emit(Event { pool, real_server, reason, ..Event::new(kind) });
+                self.events.emit(server_event(kind, key, cause));
             }
         }
     }
