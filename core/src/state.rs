@@ -468,18 +468,13 @@ impl State {
         let mut health = std::mem::take(&mut self.health_faults);
         let pools_with_faults: BTreeSet<&str> =
             health.keys().map(|(pool, _)| pool.as_str()).collect();
-        let probed: BTreeSet<(String, SocketAddr)> = self
-            .document()
-            .pools
-            .iter()
-            .filter(|pool| {
-                !pool.checks.is_empty() && pools_with_faults.contains(pool.name.as_str())
-            })
-            .flat_map(|pool| {
+        let mut probed = BTreeSet::new();
+        for pool in &self.document().pools {
+            if !pool.checks.is_empty() && pools_with_faults.contains(pool.name.as_str()) {
                 let listed = self.real_servers(pool).iter().map(RealServer::socket_addr);
-                listed.map(|real_server| (pool.name.clone(), real_server))
-            })
-            .collect();
+                probed.extend(listed.map(|real_server| (pool.name.clone(), real_server)));
+            }
+        }
         health.retain(|key, _| probed.contains(key));
         self.health_faults = health;
         self.prune_suspects();
@@ -526,20 +521,15 @@ impl State {
         places: &[Place],
         update: impl FnOnce(&mut DrainsAndOverrides, &mut Events),
     ) {
-        let slow_start_pools =
-            self.document().pools.iter().filter(|pool| pool.slow_start.is_some());
-        let affected = slow_start_pools.flat_map(|pool| {
-            let real_servers = self.real_servers(pool).iter();
-            let real_servers = real_servers
-                .filter(|real_server| places.iter().any(|place| place.has(real_server)));
-            real_servers.map(|real_server| {
-                (
-                    (pool.name.clone(), real_server.socket_addr()),
-                    self.is_inactive(pool, real_server),
-                )
-            })
-        });
-        let affected: Vec<_> = affected.collect();
+        let mut affected = Vec::new();
+        for pool in self.document().pools.iter().filter(|pool| pool.slow_start.is_some()) {
+            for real_server in self.real_servers(pool) {
+                if places.iter().any(|place| place.has(real_server)) {
+                    let key = (pool.name.clone(), real_server.socket_addr());
+                    affected.push((key, self.is_inactive(pool, real_server)));
+                }
+            }
+        }
         update(&mut self.drains_and_overrides, &mut self.events);
         for (key, was_inactive) in affected {
             self.update_slow_start(key, was_inactive);
@@ -552,20 +542,16 @@ impl State {
         (pool, address): &(String, SocketAddr),
     ) -> Option<bool> {
         let pool = self.document().pool(pool).filter(|pool| pool.slow_start.is_some())?;
-        let real_server = self
-            .real_servers(pool)
-            .iter()
-            .find(|real_server| real_server.socket_addr() == *address)?;
+        let real_server = self.real_servers(pool).iter().find(|it| it.socket_addr() == *address)?;
         Some(self.is_inactive(pool, real_server))
     }
 
     /// Whether a real server gets no new connections in any service, because it is down or has weight 0.
     fn is_inactive(&self, pool: &Pool, real_server: &RealServer) -> bool {
         let services = self.document().services.iter().filter(|it| it.pool == pool.name);
+        let names = services.map(|it| it.name.as_str());
         !self.is_up(pool, real_server)
-            || self
-                .drains_and_overrides
-                .has_zero_weight(real_server, services.map(|it| it.name.as_str()))
+            || self.drains_and_overrides.has_zero_weight(real_server, names)
     }
 
     /// Returns a real server's weight after drains and overrides.

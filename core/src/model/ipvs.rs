@@ -248,16 +248,11 @@ impl Sysctls {
     /// Returns the sysctls to set: the profile's values, overridden by the explicit ones.
     #[must_use]
     pub fn effective(&self) -> BTreeMap<&'static str, i64> {
-        let profile = match self.profile {
-            SysctlProfile::Kernel | SysctlProfile::Unset => None,
-            SysctlProfile::Recommended => Some(
-                SETTINGS.iter().filter_map(|setting| Some((setting.name, setting.recommended?))),
-            ),
-        };
-        profile
-            .into_iter()
-            .flatten()
-            .chain(self.values.iter().map(|(name, value)| (*name, *value)))
-            .collect()
+        let mut values = BTreeMap::new();
+        if self.profile == SysctlProfile::Recommended {
+            values.extend(SETTINGS.iter().filter_map(|it| Some((it.name, it.recommended?))));
+        }
+        values.extend(self.values.iter().map(|(name, value)| (*name, *value)));
+        values
     }
 }

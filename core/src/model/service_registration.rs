@@ -83,10 +83,8 @@ impl Registry {
             }
             (Self::Etcd(this), Self::Etcd(other)) => {
                 let is_shared = |url: &String| {
-                    other
-                        .endpoints
-                        .iter()
-                        .any(|it| trim_trailing_slashes(it) == trim_trailing_slashes(url))
+                    let url = trim_trailing_slashes(url);
+                    other.endpoints.iter().any(|it| trim_trailing_slashes(it) == url)
                 };
                 this.prefix == other.prefix && this.endpoints.iter().any(is_shared)
             }

@@ -51,11 +51,8 @@ impl State {
     #[must_use]
     pub fn reported_adaptive_policy(&self) -> Option<Policy> {
         let is_strict = self.adaptive_policy.rollout.is_some_and(|it| it.is_confirmed);
-        (self.document().fleet.no_quorum == NoQuorum::Adaptive).then_some(if is_strict {
-            Policy::Strict
-        } else {
-            Policy::Vrrp
-        })
+        let policy = if is_strict { Policy::Strict } else { Policy::Vrrp };
+        (self.document().fleet.no_quorum == NoQuorum::Adaptive).then_some(policy)
     }
 
     #[must_use]

@@ -7,7 +7,7 @@ use super::State;
 use super::event_log::Events;
 use super::override_map::{Drains, Overrides};
 use crate::command::{Drain, Place, Verdict};
-use crate::model::{Document, NodeId, PoolSource, RealServer};
+use crate::model::{Document, NodeId, RealServer};
 use crate::stored_text::is_rollback;
 use crate::version::Feature;
 
@@ -189,9 +189,5 @@ impl State {
 
 /// Returns the addresses of the real servers that `document` itself lists.
 fn static_addresses(document: &Document) -> impl Iterator<Item = IpAddr> {
-    let servers = document.pools.iter().flat_map(|pool| match &pool.source {
-        PoolSource::Listed(listed) => listed.as_slice(),
-        PoolSource::Discovery(_) => &[],
-    });
-    servers.map(|server| server.address)
+    document.pools.iter().flat_map(|pool| pool.source.listed()).map(|server| server.address)
 }

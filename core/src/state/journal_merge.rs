@@ -93,11 +93,8 @@ impl State {
     /// Returns the number of the journal's last merged command, or 0 if there is none.
     #[must_use]
     pub(crate) fn last_merged(&self, journal: u64) -> u64 {
-        self.recent_changes
-            .merged
-            .iter()
-            .find(|(id, _)| *id == journal)
-            .map_or(0, |(_, number)| *number)
+        let merged = self.recent_changes.merged.iter().find(|(id, _)| *id == journal);
+        merged.map_or(0, |(_, number)| *number)
     }
 
     /// Checks a journaled command, made after log entry `base`, for conflicts with later entries. Returns the part that
@@ -119,10 +116,8 @@ impl State {
         };
         let revoked = self.is_author_revoked(author);
         let is_superseded = |place: &Place| {
-            let last = self
-                .recent_changes
-                .targets
-                .get(&ChangeTarget { address: place.address, overrides });
+            let target = ChangeTarget { address: place.address, overrides };
+            let last = self.recent_changes.targets.get(&target);
             last.map_or(self.recent_changes.evicted > base, |it| {
                 it.index > base && it.journal != Some(journal)
             })

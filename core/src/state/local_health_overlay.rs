@@ -36,10 +36,8 @@ impl State {
 
     /// Whether the real server has no failure in the Raft log, so that any failure is from this director's own checks.
     pub(crate) fn has_no_replicated_fault(&self, pool: &str, address: SocketAddr) -> bool {
+        let down_when_detached = self.down_when_detached.as_ref();
         self.fault(pool, address).is_none()
-            || self
-                .down_when_detached
-                .as_ref()
-                .is_some_and(|down| !down.contains(&(pool.to_owned(), address)))
+            || down_when_detached.is_some_and(|down| !down.contains(&(pool.to_owned(), address)))
     }
 }

@@ -152,15 +152,19 @@ impl Journal {
     /// partitioned.
     pub fn forget_unconfirmed_failures(&mut self, replicated: &State) {
         let routed = routed_pools(replicated.document());
+        self.retain_health_changes(|it| {
+            it.fault.is_none() || routed.get(&it.pool).is_none_or(|pool| pool.has_unrouted_group)
+        });
+    }
+
+    /// Keeps only the changes of health and suspicion that `keep` accepts, and drops the commands that become empty.
+    fn retain_health_changes(&mut self, keep: impl Fn(&HealthChange) -> bool) {
         self.pending.retain_mut(|pending| {
             let (Command::Health(changes) | Command::Suspect(changes)) = &mut pending.command
             else {
                 return true;
             };
-            changes.retain(|it| {
-                it.fault.is_none()
-                    || routed.get(&it.pool).is_none_or(|pool| pool.has_unrouted_group)
-            });
+            changes.retain(&keep);
             !changes.is_empty()
         });
     }

@@ -29,9 +29,8 @@ impl State {
         if !names_port || !self.allows(Feature::SHARED_POOLS) {
             return;
         }
-        let addresses = |source: &PoolSource| match source {
-            PoolSource::Listed(listed) => listed.iter().map(RealServer::socket_addr).collect(),
-            PoolSource::Discovery(_) => BTreeSet::new(),
+        let addresses = |source: &PoolSource| -> BTreeSet<SocketAddr> {
+            source.listed().iter().map(RealServer::socket_addr).collect()
         };
         let (old_pools, mut changes, mut listed) =
             (PoolIndex::new(before), Vec::new(), BTreeSet::new());

@@ -11,6 +11,11 @@ impl State {
     /// Returns the contents of a snapshot of this state.
     #[must_use]
     pub fn parts(&self) -> Parts {
+        let health = self.health_faults().map(|(pool, real_server, fault)| HealthChange {
+            pool: pool.to_owned(),
+            real_server,
+            fault: Some(fault.clone()),
+        });
         Parts {
             applied: self.applied_index,
             fleet: self.fleet_name.clone(),
@@ -24,15 +29,7 @@ impl State {
             reported_addresses: (*self.reported_addresses).clone(),
             down_directors: self.down_directors.iter().copied().collect(),
             readiness: self.readiness.iter().cloned().collect(),
-            health: self
-                .health_faults
-                .iter()
-                .map(|((pool, real_server), fault)| HealthChange {
-                    pool: pool.clone(),
-                    real_server: *real_server,
-                    fault: Some(fault.clone()),
-                })
-                .collect(),
+            health: health.collect(),
             slow_starts: self.slow_starts().collect(),
             suspects: Self::default().changes_to_suspects(self.suspects()),
             dynamic_weights: self.dynamic_weights.iter().collect(),

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use super::{Journal, Pending, State};
 use crate::command::{Command, Discovered, HealthChange, SourceStatus};
-use crate::events::{Fact, Kind};
+use crate::events::{Event, Fact, Kind};
 
 /// Real servers, each with its pool.
 type Servers = BTreeSet<(String, SocketAddr)>;
@@ -53,11 +53,8 @@ impl Journal {
     pub fn adopt_moves(&mut self, replicated: &State, mut moves: Vec<(u64, Command)>) {
         let mut view = self.view(replicated);
         moves.retain(|(unix_ms, command)| {
-            matches!(command, Command::Observed(_))
-                && !view
-                    .events()
-                    .all()
-                    .any(|it| it.kind == Kind::VipsMoved && it.unix_ms == *unix_ms)
+            let is_same_move = |it: &Event| it.kind == Kind::VipsMoved && it.unix_ms == *unix_ms;
+            matches!(command, Command::Observed(_)) && !view.events().all().any(is_same_move)
         });
         for (unix_ms, command) in moves {
             self.push(replicated, &mut view, unix_ms, command);
@@ -104,12 +101,8 @@ impl Journal {
             view.health_fault(pool, *address) != partner.health_fault(pool, *address)
         });
         if !adopted.is_empty() {
-            self.push(
-                replicated,
-                &mut view,
-                unix_ms,
-                Command::Health(health_in(&partner, adopted)),
-            );
+            let health = Command::Health(health_in(&partner, adopted));
+            self.push(replicated, &mut view, unix_ms, health);
         }
         healthy.retain(|(pool, address)| before.health_fault(pool, *address).is_some());
         (self.pending != original).then_some(healthy)
@@ -117,25 +110,15 @@ impl Journal {
 
     /// Removes the results themselves, so that they cause no event, notification or slow start.
     fn forget_health_of(&mut self, servers: &Servers) {
-        self.pending.retain_mut(|pending| {
-            let (Command::Health(changes) | Command::Suspect(changes)) = &mut pending.command
-            else {
-                return true;
-            };
-            changes.retain(|it| !servers.contains(&(it.pool.clone(), it.real_server)));
-            !changes.is_empty()
-        });
+        self.retain_health_changes(|it| !servers.contains(&(it.pool.clone(), it.real_server)));
     }
 
     /// A current answer of the source beats an earlier one, and that beats none.
     fn is_outdone_by(&self, other: &Discovered, replicated: &State) -> bool {
         let quality =
             |it: &Discovered| (it.status == SourceStatus::Synced, has_good_read(it, replicated));
-        let own = self
-            .pending
-            .iter()
-            .filter_map(Pending::discovery_result)
-            .rfind(|it| it.pool == other.pool);
+        let mut results = self.pending.iter().filter_map(Pending::discovery_result);
+        let own = results.rfind(|it| it.pool == other.pool);
         quality(other) > own.map(quality).unwrap_or_default()
     }
 }
