@@ -130,28 +130,20 @@ impl Addresses {
                         vacant.insert(self.interface_name(message.header.index)?)
                     }
                 };
-                match name.clone() {
-                    Some(interface) => {
-                        addresses.insert(Address {
-                            interface,
-                            address,
-                            prefix: reported_prefix_len(&message),
-                            marked: has_lvsmesh_protocol_mark(&message),
-                        });
-                    }
+                let Some(interface) = name.clone() else {
                     // The interface was deleted after the dump.
-                    None => has_deleted_interface = true,
-                }
+                    has_deleted_interface = true;
+                    continue;
+                };
+                let prefix = reported_prefix_len(&message);
+                let marked = has_lvsmesh_protocol_mark(&message);
+                addresses.insert(Address { interface, address, prefix, marked });
             }
             if !has_deleted_interface {
                 return Ok(addresses);
             }
         }
-        Err(KernelError::Unsteady {
-            operation: "list",
-            object: "addresses".into(),
-            attempts: MAX_DUMP_ATTEMPTS,
-        })
+        Err(unsteady("list", "addresses"))
     }
 
     /// Adds a /32 or /128 address with lvsmesh's protocol mark. The scope is host on `lo` and for the tunnels' dummy
@@ -251,22 +243,14 @@ impl Addresses {
                 spawn_blocking(move || crate::interface::dump_links(&socket, reduce)).await?
             };
             let Ok(result) = timeout(TIMEOUT, dump).await else {
-                return Err(KernelError::TimedOut {
-                    operation: OPERATION,
-                    object: OBJECT.into(),
-                    after: TIMEOUT,
-                });
+                return Err(KernelError::timed_out(OPERATION, OBJECT));
             };
             let links = result.map_err(|error| KernelError::from_io(OPERATION, OBJECT, &error))?;
             if !links.is_interrupted {
                 return Ok(links.items);
             }
         }
-        Err(KernelError::Unsteady {
-            operation: OPERATION,
-            object: OBJECT.into(),
-            attempts: MAX_DUMP_ATTEMPTS,
-        })
+        Err(unsteady(OPERATION, OBJECT))
     }
 
     /// Sends a dump request, and retries if a concurrent change interrupts the dump.
@@ -283,7 +267,7 @@ impl Addresses {
                 return Ok(responses);
             }
         }
-        Err(KernelError::Unsteady { operation, object: object.into(), attempts: MAX_DUMP_ATTEMPTS })
+        Err(unsteady(operation, object))
     }
 
     /// Sends a request for a single object and returns the response messages.
@@ -340,18 +324,15 @@ impl Addresses {
         };
         let stream = self.handle.request(message).map_err(failure)?;
         let Ok(responses) = timeout(TIMEOUT, stream.collect::<Vec<_>>()).await else {
-            return Err(KernelError::TimedOut { operation, object: object.into(), after: TIMEOUT });
+            return Err(KernelError::timed_out(operation, object));
         };
         let mut messages = Vec::new();
         for response in responses {
             match response.map(|it| it.payload) {
                 Ok(NetlinkPayload::InnerMessage(message)) => messages.push(message),
                 Ok(NetlinkPayload::Error(error)) | Err(rtnetlink::Error::NetlinkError(error)) => {
-                    return Err(KernelError::refused(
-                        operation,
-                        object,
-                        Errno::from_raw(-error.code),
-                    ));
+                    let errno = Errno::from_raw(-error.code);
+                    return Err(KernelError::refused(operation, object, errno));
                 }
                 Err(rtnetlink::Error::IncompleteDump) if flags & NLM_F_ACK == 0 => return Ok(None),
                 // One object of an unknown kind must not hide the others. An unreadable error is no success.
@@ -403,6 +384,10 @@ pub(crate) fn local_address(message: &AddressMessage) -> Option<IpAddr> {
 fn has_lvsmesh_protocol_mark(message: &AddressMessage) -> bool {
     let mark = AddressProtocol::from(PROTOCOL_MARK);
     message.attributes.contains(&AddressAttribute::Protocol(mark))
+}
+
+fn unsteady(operation: &'static str, object: &str) -> KernelError {
+    KernelError::Unsteady { operation, object: object.into(), attempts: MAX_DUMP_ATTEMPTS }
 }
 
 fn parse_link(message: &LinkMessage) -> Option<Link> {

@@ -64,6 +64,11 @@ impl KernelError {
         Self::Refused { operation, object: object.into(), errno }
     }
 
+    /// The kernel did not respond within [`crate::TIMEOUT`].
+    pub(crate) fn timed_out(operation: &'static str, object: impl Into<String>) -> Self {
+        Self::TimedOut { operation, object: object.into(), after: crate::TIMEOUT }
+    }
+
     /// Converts an I/O error, which has an errno if it comes from a system call.
     pub(crate) fn from_io(
         operation: &'static str,

@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use lvsmesh_core::kernel_diff::firewall_marks::ObservedMarks;
+use lvsmesh_core::kernel_diff::forwarding::ObservedPaths;
 use lvsmesh_core::kernel_diff::ipvs_settings::Timeouts;
 use lvsmesh_core::kernel_diff::{
     Action, Address, Destination, Globals, GlobalsAction, HostAction, MarksAction, Method,
     Observed, ServiceKey, ServiceSpec, SyncDaemon, Sysctl, Table, TableAction, VirtualService,
 };
 use lvsmesh_core::kernel_diff::{ConntrackAction, ConntrackRules, ObservedConntrack};
-use lvsmesh_core::kernel_diff::{firewall_marks, forwarding};
 use lvsmesh_core::model::Scheduler;
 
 use crate::error::{Errno, KernelError, describe_action};
@@ -35,9 +36,9 @@ pub struct FakeState {
     pub addresses: BTreeSet<Address>,
     pub sysctls: BTreeMap<Sysctl, i64>,
     /// Tunnel endpoints and return routes.
-    pub paths: forwarding::ObservedPaths,
+    pub paths: ObservedPaths,
     /// Firewall mark rules, initially absent.
-    pub marks: firewall_marks::ObservedMarks,
+    pub marks: ObservedMarks,
     /// Rules for `notrack` and source NAT, initially absent.
     pub conntrack: ObservedConntrack,
     /// Operations that succeeded, in order.
@@ -91,11 +92,8 @@ impl FakeKernel {
             interfaces: interfaces.iter().copied().chain(["lo"]).map(Into::into).collect(),
             addresses: BTreeSet::new(),
             sysctls: BTreeMap::new(),
-            paths: forwarding::ObservedPaths {
-                ports: Some(BTreeMap::new()),
-                ..forwarding::ObservedPaths::default()
-            },
-            marks: firewall_marks::ObservedMarks::Absent,
+            paths: ObservedPaths { ports: Some(BTreeMap::new()), ..ObservedPaths::default() },
+            marks: ObservedMarks::Absent,
             conntrack: ObservedConntrack::Absent,
             performed: Vec::new(),
             fail_after: None,
@@ -183,23 +181,15 @@ impl Kernel for FakeKernel {
                 .collect(),
             // The fake has no routes to real servers.
             reply_sysctls: BTreeSet::new(),
-            marks: if scope.marks {
-                state.marks.clone()
-            } else {
-                firewall_marks::ObservedMarks::Unasked
-            },
+            marks: if scope.marks { state.marks.clone() } else { ObservedMarks::Unasked },
             conntrack: if scope.conntrack {
                 state.conntrack.clone()
             } else {
                 ObservedConntrack::Unasked
             },
-            paths: forwarding::ObservedPaths {
+            paths: ObservedPaths {
                 ports: state.paths.ports.clone().filter(|_| scope.gue),
-                ..if scope.paths {
-                    state.paths.clone()
-                } else {
-                    forwarding::ObservedPaths::default()
-                }
+                ..if scope.paths { state.paths.clone() } else { ObservedPaths::default() }
             },
         })
     }
@@ -273,7 +263,7 @@ impl Kernel for FakeKernel {
 
 fn timeout_error(action: &Action) -> KernelError {
     let (operation, object) = describe_action(action);
-    KernelError::TimedOut { operation, object, after: crate::TIMEOUT }
+    KernelError::timed_out(operation, object)
 }
 
 enum Refusal {
@@ -291,11 +281,7 @@ impl FakeState {
     fn fail_read_if_injected(&mut self, object: &str) -> Result<(), KernelError> {
         match self.fail_observation.take() {
             Some(errno) => Err(KernelError::refused("list", object, errno)),
-            None if self.dies_after == Some(0) => Err(KernelError::TimedOut {
-                operation: "list",
-                object: object.into(),
-                after: crate::TIMEOUT,
-            }),
+            None if self.dies_after == Some(0) => Err(KernelError::timed_out("list", object)),
             None => Ok(()),
         }
     }
@@ -311,13 +297,10 @@ impl FakeState {
                 HostAction::RemoveAddress { interface, address } => {
                     self.remove_address(interface, *address)
                 }
-                HostAction::SetSysctl { name, value } => match self.sysctls.get_mut(name) {
-                    Some(current) => {
-                        *current = *value;
-                        Ok(())
-                    }
-                    None => Err(Errno::ENOENT.into()),
-                },
+                HostAction::SetSysctl { name, value } => {
+                    *self.sysctls.get_mut(name).ok_or(Errno::ENOENT)? = *value;
+                    Ok(())
+                }
             },
             Action::Path(action) => self.apply_path_action(action),
             Action::Conntrack(ConntrackAction::Set(rules)) => {
@@ -332,15 +315,15 @@ impl FakeState {
                 Ok(())
             }
             Action::Marks(MarksAction::Set(rules)) => {
-                self.marks = firewall_marks::ObservedMarks::Present { rules: Some(rules.clone()) };
+                self.marks = ObservedMarks::Present { rules: Some(rules.clone()) };
                 Ok(())
             }
             Action::Marks(MarksAction::Clear) => {
-                match std::mem::replace(&mut self.marks, firewall_marks::ObservedMarks::Absent) {
-                    firewall_marks::ObservedMarks::Present { .. } => Ok(()),
-                    firewall_marks::ObservedMarks::Absent
-                    | firewall_marks::ObservedMarks::Unable(_)
-                    | firewall_marks::ObservedMarks::Unasked => Err(Errno::ENOENT.into()),
+                match std::mem::replace(&mut self.marks, ObservedMarks::Absent) {
+                    ObservedMarks::Present { .. } => Ok(()),
+                    ObservedMarks::Absent | ObservedMarks::Unable(_) | ObservedMarks::Unasked => {
+                        Err(Errno::ENOENT.into())
+                    }
                 }
             }
         }
@@ -372,10 +355,7 @@ impl FakeState {
             TableAction::SetDestination(key, real, settings) => {
                 let service = self.service_mut(*key)?;
                 validate_destination(*key, *real, settings)?;
-                match service.destinations.get_mut(real) {
-                    Some(destination) => *destination = *settings,
-                    None => return Err(Errno::ENOENT.into()),
-                }
+                *service.destinations.get_mut(real).ok_or(Errno::ENOENT)? = *settings;
                 Ok(())
             }
             TableAction::RemoveDestination(key, real) => {
@@ -407,7 +387,7 @@ impl FakeState {
     /// Mimics `start_sync_thread` (ip_vs_sync.c): rejects a second daemon with the same role, and caps the length.
     fn start_daemon(&mut self, daemon: &SyncDaemon) -> Result<(), Refusal> {
         let has_mixed_families = self.table_mut()?.iter().any(|(key, service)| {
-            service.destinations.keys().any(|real| real.is_ipv6() != is_ipv6(*key))
+            service.destinations.keys().any(|real| real.is_ipv6() != key.is_ipv6())
         });
         if has_mixed_families {
             return Err(Errno::EINVAL.into());
@@ -501,7 +481,7 @@ fn validate_spec(key: ServiceKey, spec: &ServiceSpec) -> Result<(), Errno> {
     if spec.engine.as_deref().is_some_and(|engine| engine != "sip") {
         return Err(Errno::ENOENT);
     }
-    if is_ipv6(key) && !(1..=128).contains(&spec.netmask) {
+    if key.is_ipv6() && !(1..=128).contains(&spec.netmask) {
         return Err(Errno::EINVAL);
     }
     Ok(())
@@ -513,18 +493,11 @@ fn validate_destination(
     real: SocketAddr,
     settings: &Destination,
 ) -> Result<(), Errno> {
-    if real.is_ipv6() != is_ipv6(key) && !matches!(settings.method, Method::Tunnel(_)) {
+    if real.is_ipv6() != key.is_ipv6() && !matches!(settings.method, Method::Tunnel(_)) {
         return Err(Errno::EINVAL);
     }
     if i32::try_from(settings.weight).is_err() || settings.lower > settings.upper {
         return Err(Errno::ERANGE);
     }
     Ok(())
-}
-
-fn is_ipv6(key: ServiceKey) -> bool {
-    match key {
-        ServiceKey::Address { address, .. } => address.is_ipv6(),
-        ServiceKey::Mark { ipv6, .. } => ipv6,
-    }
 }

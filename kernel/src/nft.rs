@@ -123,7 +123,7 @@ async fn run_nft(
     match tokio::time::timeout(TIMEOUT, exchange).await {
         Ok(Ok(output)) => Ok(Some(output)),
         Ok(Err(error)) => Err(io_error(&error)),
-        Err(_) => Err(KernelError::TimedOut { operation, object: object(), after: TIMEOUT }),
+        Err(_) => Err(KernelError::timed_out(operation, object())),
     }
 }
 

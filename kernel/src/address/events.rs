@@ -18,6 +18,8 @@ const RTMGRP_LINK: u32 = 0x1;
 const RTMGRP_IPV4_IFADDR: u32 = 0x10;
 const RTMGRP_IPV6_IFADDR: u32 = 0x100;
 
+const OBJECT: &str = "changes of links and addresses";
+
 /// Socket buffer size in bytes, enough for a few thousand messages. The kernel reports an overrun once, and the
 /// subscriber must then re-read the full state.
 const RECEIVE_BUFFER_SIZE: usize = 1 << 20;
@@ -66,9 +68,7 @@ impl Events {
     ///
     /// If the process has no file descriptors left.
     pub fn subscribe() -> Result<Self, KernelError> {
-        let to_error = |error: std::io::Error| {
-            KernelError::from_io("subscribe to", "changes of links and addresses", &error)
-        };
+        let to_error = |error: std::io::Error| KernelError::from_io("subscribe to", OBJECT, &error);
         let socket = TokioSocket::new(NETLINK_ROUTE).map_err(to_error)?;
         // Exceeding net.core.rmem_max needs CAP_NET_ADMIN. Without it, the kernel caps the requested size.
         if setsockopt(socket.socket_ref(), sockopt::RcvBufForce, &RECEIVE_BUFFER_SIZE).is_err() {
@@ -106,13 +106,7 @@ impl Events {
                 Err(error) if error.raw_os_error() == Some(Errno::ENOBUFS as i32) => {
                     self.recover_from_overrun();
                 }
-                Err(error) => {
-                    return Err(KernelError::from_io(
-                        "read",
-                        "changes of links and addresses",
-                        &error,
-                    ));
-                }
+                Err(error) => return Err(KernelError::from_io("read", OBJECT, &error)),
             }
         }
     }

@@ -30,13 +30,10 @@ impl FakeState {
                 }
                 Ok(())
             }
-            PathAction::RaiseTunnel(name) => match self.paths.tunnels.get_mut(name) {
-                Some(tunnel) => {
-                    tunnel.up = true;
-                    Ok(())
-                }
-                None => Err(Errno::ENODEV.into()),
-            },
+            PathAction::RaiseTunnel(name) => {
+                self.paths.tunnels.get_mut(name).ok_or(Errno::ENODEV)?.up = true;
+                Ok(())
+            }
             PathAction::RemoveTunnel(name) => {
                 self.addresses.retain(|address| address.interface != *name);
                 self.sysctls.retain(|sysctl, _| sysctl.0.split('/').nth(3) != Some(name));
