@@ -70,10 +70,8 @@ async fn list_vips(
     indexes: [u32; 3],
 ) -> Result<[BTreeMap<IpAddr, AddressMessage>; 3], KernelError> {
     let mut found: [BTreeMap<IpAddr, AddressMessage>; 3] = Default::default();
-    for message in kernel
-        .dump("list", "addresses", RouteNetlinkMessage::GetAddress(AddressMessage::default()))
-        .await?
-    {
+    let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
+    for message in kernel.dump("list", "addresses", request).await? {
         let RouteNetlinkMessage::NewAddress(mut message) = message else { continue };
         let Some(position) = indexes.iter().position(|it| *it == message.header.index) else {
             continue;
@@ -189,19 +187,14 @@ async fn ensure_devices(kernel: &Addresses) -> Result<([u32; 3], bool), KernelEr
         }
         for (key, value) in [("addr_gen_mode", 1), ("disable_ipv6", 0)] {
             let setting = Sysctl(format!("net/ipv6/conf/{name}/{key}"));
-            if sysctl::read(&setting)?.is_some_and(|present| present != value) {
-                sysctl::write(&setting, value)?;
-            }
+            sysctl::write_if_different(&setting, value)?;
         }
         let mut link = link_message(name);
         (link.header.flags, link.header.change_mask) = (LinkFlags::Up, LinkFlags::Up);
-        kernel
-            .request_with_ack("set up", &object, RouteNetlinkMessage::SetLink(link), REQUEST_FLAGS)
-            .await?;
-        indexes.push(
-            nix::net::if_::if_nametoindex(name)
-                .map_err(|errno| KernelError::refused("find", object, errno))?,
-        );
+        let request = RouteNetlinkMessage::SetLink(link);
+        kernel.request_with_ack("set up", &object, request, REQUEST_FLAGS).await?;
+        let index = nix::net::if_::if_nametoindex(name);
+        indexes.push(index.map_err(|errno| KernelError::refused("find", object, errno))?);
     }
     let dormant = links.get(QUIET.name).is_some_and(|link| link.carrier && !link.operational);
     Ok(([indexes[0], indexes[2], indexes[1]], dormant))

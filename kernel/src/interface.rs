@@ -154,10 +154,8 @@ pub fn received_packets() -> io::Result<BTreeMap<String, u64>> {
         let (name, counters) = line.split_once(':')?;
         Some((name.trim().to_owned(), counters.split_whitespace().nth(1)?.parse().ok()?))
     };
-    Ok(std::fs::read_to_string("/proc/thread-self/net/dev")?
-        .lines()
-        .filter_map(parse_line)
-        .collect())
+    let table = std::fs::read_to_string("/proc/thread-self/net/dev")?;
+    Ok(table.lines().filter_map(parse_line).collect())
 }
 
 fn hardware_address(link: &LinkMessage) -> Option<[u8; 6]> {

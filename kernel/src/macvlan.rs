@@ -85,9 +85,7 @@ impl Device {
             ("ipv6", "disable_ipv6", i64::from(!self.ipv6)),
         ] {
             let setting = Sysctl(format!("net/{family}/conf/{name}/{key}"));
-            if sysctl::read(&setting)?.is_some_and(|present| present != value) {
-                sysctl::write(&setting, value)?;
-            }
+            sysctl::write_if_different(&setting, value)?;
         }
         Ok(())
     }

@@ -82,12 +82,10 @@ impl Linux {
         scope: &Scope,
         observed: &Observed,
     ) -> Result<BTreeSet<Sysctl>, KernelError> {
-        let interfaces = self
-            .reply_routes
-            .interfaces(&scope.nat_replies, &observed.addresses)
-            .map_err(|error| {
-                KernelError::from_io("look up", "the routes to the real servers".to_owned(), &error)
-            })?;
+        let found = self.reply_routes.interfaces(&scope.nat_replies, &observed.addresses);
+        let interfaces = found.map_err(|error| {
+            KernelError::from_io("look up", "the routes to the real servers", &error)
+        })?;
         if interfaces.is_empty() {
             return Ok(BTreeSet::new());
         }
@@ -130,16 +128,12 @@ impl Kernel for Linux {
             Some(ipvs) => Some(ipvs.list().await?.table),
             None => None,
         };
-        let globals = if scope.globals {
-            match self.ipvs_if_present().await? {
-                Some(ipvs) => Some(Globals {
-                    timeouts: ipvs.timeouts().await?,
-                    daemons: ipvs.daemons().await?,
-                }),
-                None => None,
+        let ipvs = if scope.globals { self.ipvs_if_present().await? } else { None };
+        let globals = match ipvs {
+            Some(ipvs) => {
+                Some(Globals { timeouts: ipvs.timeouts().await?, daemons: ipvs.daemons().await? })
             }
-        } else {
-            None
+            None => None,
         };
         let addresses = self.addresses.addresses().await?;
         let mut observed = Observed { table, addresses, globals, ..Observed::default() };
@@ -163,7 +157,7 @@ impl Kernel for Linux {
         read_sysctls(site_sysctls(&observed, interface_names), &mut observed)?;
         if observed.sysctls.get(&Sysctl(IPV6_FORWARDING_SYSCTL.to_owned())) == Some(&0) {
             let uplinks = ipv6_uplinks::read().map_err(|error| {
-                KernelError::from_io("list", "the IPv6 routes and addresses".to_owned(), &error)
+                KernelError::from_io("list", "the IPv6 routes and addresses", &error)
             })?;
             let mut interfaces = sysctl::ipv6_interfaces()?;
             interfaces.retain(|it| uplinks.needs_advertisements(it));

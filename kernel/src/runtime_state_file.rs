@@ -40,10 +40,8 @@ impl<const N: usize> Record<N> {
             0 => file.write_all_at(&[0; N], 0)?,
             length if length == expected => {}
             length => {
-                return Err(io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    format!("{} has {length} bytes instead of {N}", path.display()),
-                ));
+                let message = format!("{} has {length} bytes instead of {N}", path.display());
+                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
         }
         Ok(Self { file })
@@ -80,10 +78,8 @@ pub fn boot_id() -> io::Result<[u8; 16]> {
 
     let text = fs::read_to_string(PATH)?;
     parse_uuid(text.trim()).ok_or_else(|| {
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("{PATH} does not contain a UUID: {text:?}"),
-        )
+        let message = format!("{PATH} does not contain a UUID: {text:?}");
+        io::Error::new(io::ErrorKind::InvalidData, message)
     })
 }
 

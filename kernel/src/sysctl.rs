@@ -107,6 +107,11 @@ pub fn write(name: &Sysctl, value: i64) -> Result<(), KernelError> {
         .map_err(|error| KernelError::from_io(OPERATION, format!("{} to {value}", name.0), &error))
 }
 
+/// Writes a sysctl unless it is missing or already has the value.
+pub(crate) fn write_if_different(name: &Sysctl, value: i64) -> Result<(), KernelError> {
+    if read(name)?.is_some_and(|present| present != value) { write(name, value) } else { Ok(()) }
+}
+
 /// Returns a sysctl's file, and its field index if the file has several values. IPVS's `sync_threshold` has two, and
 /// the second is named `sync_period` here (`sysctl_sync_threshold` and `sysctl_sync_period` in `ip_vs.h`).
 fn file_and_field(name: &Sysctl) -> (Sysctl, Option<usize>) {

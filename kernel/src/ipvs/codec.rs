@@ -113,7 +113,7 @@ pub(super) fn encode_service(key: ServiceKey, spec: Option<&ServiceSpec>) -> Att
         inner.push(encode_attribute(SVC_TIMEOUT, &spec.timeout.to_ne_bytes()));
         inner.push(encode_attribute(SVC_NETMASK, &encode_netmask(key, spec.netmask)));
     }
-    [encode_nested_attribute(CMD_ATTR_SERVICE, inner)].into_iter().collect()
+    encode_nested_attribute(CMD_ATTR_SERVICE, inner)
 }
 
 /// Encodes a destination's service key and address, and its settings if `settings` is given.
@@ -161,10 +161,8 @@ pub(super) fn decode_service(
     let ipv6 = is_ipv6(service.u16(SVC_AF, "IPVS_SVC_ATTR_AF")?)?;
 
     let key = if let Some(bytes) = service.get(SVC_FWMARK) {
-        ServiceKey::Mark {
-            ipv6,
-            mark: u32::from_ne_bytes(to_array(bytes, "IPVS_SVC_ATTR_FWMARK")?),
-        }
+        let mark = u32::from_ne_bytes(to_array(bytes, "IPVS_SVC_ATTR_FWMARK")?);
+        ServiceKey::Mark { ipv6, mark }
     } else {
         let protocol = match service.u16(SVC_PROTOCOL, "IPVS_SVC_ATTR_PROTOCOL")? {
             6 => Protocol::Tcp,

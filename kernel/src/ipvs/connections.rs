@@ -137,10 +137,8 @@ fn parse_connection_line(line: &str) -> Option<Connection> {
 /// Parses a line of `ip_vs_conn_sync_seq_show`, which has the origin before the seconds to expiry.
 fn parse_with_origin(line: &str) -> Option<(Connection, bool)> {
     let synced = line.contains(" SYNC ");
-    Some((
-        parse_connection_line(&line.replacen(if synced { " SYNC " } else { " LOCAL " }, " ", 1))?,
-        synced,
-    ))
+    let origin = if synced { " SYNC " } else { " LOCAL " };
+    Some((parse_connection_line(&line.replacen(origin, " ", 1))?, synced))
 }
 
 /// Parses an IPv4 address as eight hex digits in network order, or an uncompressed IPv6 address.

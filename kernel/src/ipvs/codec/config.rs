@@ -72,13 +72,13 @@ pub(in crate::ipvs) fn encode_daemon(daemon: &SyncDaemon) -> Attributes {
     if daemon.ttl != 0 {
         inner.push(encode_attribute(DAEMON_MCAST_TTL, &[daemon.ttl]));
     }
-    [encode_nested_attribute(CMD_ATTR_DAEMON, inner)].into_iter().collect()
+    encode_nested_attribute(CMD_ATTR_DAEMON, inner)
 }
 
 /// Encodes a request to stop the sync daemon with this role.
 pub(in crate::ipvs) fn encode_role(role: SyncRole) -> Attributes {
     let state = encode_attribute(DAEMON_STATE, &daemon_state(role).to_ne_bytes());
-    [encode_nested_attribute(CMD_ATTR_DAEMON, vec![state])].into_iter().collect()
+    encode_nested_attribute(CMD_ATTR_DAEMON, vec![state])
 }
 
 /// Decodes a sync daemon from a response to `IPVS_CMD_GET_DAEMON`.
