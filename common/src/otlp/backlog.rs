@@ -186,10 +186,8 @@ impl<T: Transport> Sender<T> {
                 Ok(PartialSuccess { rejected, message }) => {
                     let count = usize::try_from(rejected).unwrap_or(0).min(batch.items);
                     count_dropped(self.signal, count);
-                    self.warn(
-                        ProblemKind::PartialSuccess,
-                        &format!("{rejected} rejected: {message}"),
-                    );
+                    let reason = format!("{rejected} rejected: {message}");
+                    self.warn(ProblemKind::PartialSuccess, &reason);
                 }
                 Err(reason) => {
                     count_dropped(self.signal, batch.items);

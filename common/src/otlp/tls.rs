@@ -29,14 +29,10 @@ impl Tls {
                 format!("OTEL_EXPORTER_OTLP_{}_{key}", signal.env_name()),
                 format!("OTEL_EXPORTER_OTLP_{key}"),
             ];
-            let found = names
-                .iter()
-                .find_map(|name| Some((name, environment(name).filter(|it| !it.is_empty())?)));
-            found
-                .map(|(name, path)| {
-                    std::fs::read(&path).map_err(|error| format!("{name}={path}: {error}"))
-                })
-                .transpose()
+            let lookup = |name: &str| environment(name).filter(|it| !it.is_empty());
+            let found = names.iter().find_map(|name| Some((name, lookup(name)?)));
+            let Some((name, path)) = found else { return Ok(None) };
+            std::fs::read(&path).map(Some).map_err(|error| format!("{name}={path}: {error}"))
         };
         let system_roots = || rustls_native_certs::load_native_certs().certs;
         tls.roots.add_parsable_certificates(

@@ -92,10 +92,8 @@ pub(super) fn deserialize_yaml<T: DeserializeOwned>(
     let first = documents.next();
     if documents.next().is_some() {
         let message = "a second YAML document begins here (`---`): merge them, or remove one";
-        return Err(SyntaxError::new(
-            find_second_document_line(text).map(|line| (line, 0)),
-            message,
-        ));
+        let location = find_second_document_line(text).map(|line| (line, 0));
+        return Err(SyntaxError::new(location, message));
     }
     Ok(first)
 }
@@ -134,10 +132,8 @@ pub(super) fn deserialize_json<T: DeserializeOwned>(text: &Text) -> Result<T, Sy
 fn convert_yaml_error(text: &Text, error: &Error) -> SyntaxError {
     let location = error.location().map(|location| (location.line(), location.column()));
     if text.as_str().trim_start().starts_with("```") {
-        return SyntaxError::new(
-            location,
-            "the text is in a Markdown code fence: remove both ``` lines",
-        );
+        let message = "the text is in a Markdown code fence: remove both ``` lines";
+        return SyntaxError::new(location, message);
     }
     let mut cause = error.without_snippet();
     while let Error::AliasError { error, .. } = cause {
