@@ -101,9 +101,8 @@ impl Device {
         link.header.change_mask = LinkFlags::Up;
         let object = format!("macvlan device {}", self.name());
         let operation = if up { "set up" } else { "set down" };
-        kernel
-            .request_with_ack(operation, &object, RouteNetlinkMessage::SetLink(link), REQUEST_FLAGS)
-            .await
+        let request = RouteNetlinkMessage::SetLink(link);
+        kernel.request_with_ack(operation, &object, request, REQUEST_FLAGS).await
     }
 }
 

@@ -137,9 +137,8 @@ fn new_tunnel_message(tunnel: &Tunnel) -> LinkMessage {
         }
     };
     let mut message = link_message(&tunnel.name());
-    message
-        .attributes
-        .push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(kind), LinkInfo::Data(data)]));
+    let info = vec![LinkInfo::Kind(kind), LinkInfo::Data(data)];
+    message.attributes.push(LinkAttribute::LinkInfo(info));
     message
 }
 

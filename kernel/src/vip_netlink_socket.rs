@@ -101,10 +101,8 @@ impl PreparedAddress {
             // `u32::MAX` is an infinite lifetime.
             .map_or(u32::MAX - 1, |seconds| seconds.clamp(1, u32::MAX - 1));
 
-        let mut claim = Encoder::<MAX_CLAIM_LEN>::new(
-            RTM_NEWADDR,
-            NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE,
-        );
+        let flags = NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE;
+        let mut claim = Encoder::<MAX_CLAIM_LEN>::new(RTM_NEWADDR, flags);
         claim.put_address(ifindex, network);
         // struct ifa_cacheinfo: preferred and valid lifetime, then two timestamps that only the kernel sets.
         let mut cacheinfo = [0; 16];

@@ -122,12 +122,9 @@ impl ProbeChannels {
         real_server: IpAddr,
     ) -> io::Result<ProbeChannel> {
         // This socket never listens. It only reserves a unique port for the connection.
-        let socket = Socket::new(
-            Domain::for_address((local_address, 0).into()),
-            Type::STREAM.cloexec(),
-            None,
-        )?;
-        socket.bind(&SocketAddr::new(local_address, 0).into())?;
+        let any_port = SocketAddr::new(local_address, 0);
+        let socket = Socket::new(Domain::for_address(any_port), Type::STREAM.cloexec(), None)?;
+        socket.bind(&any_port.into())?;
         let port = socket.local_addr()?.as_socket().ok_or(Errno::EAFNOSUPPORT)?.port();
         let (sender, replies) = mpsc::channel(MAX_QUEUED_PACKETS);
         let packet_sender = self.packet_sender()?;
@@ -152,12 +149,8 @@ impl ProbeChannels {
             (Forwarding::Dr | Forwarding::Nat, None) => packet_sender.send(real_server, packet),
         };
         let local_address = SocketAddr::new(local_address, port);
-        Ok(ProbeChannel {
-            local_address,
-            send_packet: Box::new(send),
-            replies,
-            _reservation: Some(reservation),
-        })
+        let send_packet: SendPacket = Box::new(send);
+        Ok(ProbeChannel { local_address, send_packet, replies, _reservation: Some(reservation) })
     }
 
     fn packet_sender(&self) -> io::Result<Arc<PacketSender>> {
