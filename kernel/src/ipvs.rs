@@ -290,7 +290,7 @@ impl Ipvs {
     /// fails with an uncertain error ([`KernelError::is_uncertain`]), because it may have taken effect.
     pub async fn perform_all(&mut self, actions: &[&Action]) -> Vec<Result<(), KernelError>> {
         let mut outcomes = Vec::with_capacity(actions.len());
-        for batch in actions.chunks(MAX_BATCH_LEN) {
+        for batch in actions.chunks(MAX_BATCH_LEN - 1) {
             let mut requests = Vec::with_capacity(batch.len());
             let is_sent: Vec<_> = batch
                 .iter()
@@ -298,6 +298,11 @@ impl Ipvs {
                     self.encode_action(action).map(|request| requests.push(request)).is_some()
                 })
                 .collect();
+            // If a sync daemon's thread has not run yet, the kernel stops it but sends no ACK: `kthread_stop` returns
+            // EINTR, which netlink treats as the start of a dump. So a harmless request follows, whose ACK covers both.
+            if requests.last().is_some_and(|it| it.command == Command::DelDaemon as u8) {
+                requests.push(self.build_request(Command::GetInfo, Attributes::new()));
+            }
             let mut results = self.socket.submit(&requests).await.into_iter();
             outcomes.extend(batch.iter().zip(is_sent).map(|(action, is_sent)| {
                 let outcome = match is_sent {

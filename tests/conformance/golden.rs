@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 use std::sync::mpsc;
 
 use lvsmesh_core::kernel_diff::{
-    Action, Destination, Method, ServiceKey, ServiceSpec, TableAction,
+    Action, Destination, Method, ServiceKey, ServiceSpec, TableAction, Timeout,
 };
 use lvsmesh_core::model::{Encapsulation, Protocol, TunnelChecksum};
-use lvsmesh_kernel::ipvs::{Ipvs, SyncDaemon, SyncRole, Timeouts};
+use lvsmesh_kernel::ipvs::{Ipvs, SyncDaemon, SyncRole};
 
+use crate::config::{set_timeout, start_daemon};
 use crate::ipvs::{dr_destination, service_spec, tcp_service};
 use crate::ipvsadm::ipvsadm;
 use crate::{assert_succeeded, namespace, socket_addr};
@@ -166,7 +167,9 @@ fn destination_actions() -> Vec<Action> {
 }
 
 async fn set_timeouts_and_start_sync(ipvs: &mut Ipvs) {
-    ipvs.set_timeouts(Timeouts { tcp: 901, tcp_fin: 121, udp: 301 }).await.unwrap();
+    for (which, seconds) in [(Timeout::Tcp, 901), (Timeout::TcpFin, 121), (Timeout::Udp, 301)] {
+        set_timeout(ipvs, which, seconds).await.unwrap();
+    }
     let master = SyncDaemon {
         role: SyncRole::Master,
         interface: "lo".into(),
@@ -184,6 +187,6 @@ async fn set_timeouts_and_start_sync(ipvs: &mut Ipvs) {
         ttl: 3,
         ..master.clone()
     };
-    ipvs.start_daemon(&master).await.unwrap();
-    ipvs.start_daemon(&backup).await.unwrap();
+    start_daemon(ipvs, &master).await.unwrap();
+    start_daemon(ipvs, &backup).await.unwrap();
 }
