@@ -68,11 +68,27 @@ pub(super) fn merge_sort<T>(items: &[T], compare: fn(&T, &T) -> Ordering) -> Vec
 /// Returns a copy of the table with its services and destinations in ipvsadm's order.
 #[must_use]
 pub fn in_order(table: &ListIpvsResponse) -> ListIpvsResponse {
-    let mut table = table.clone();
-    table.services.sort_by(compare_services);
-    table
-        .services
-        .iter_mut()
-        .for_each(|service| service.destinations.sort_by(compare_destinations));
-    table
+    let sorted = |service: &IpvsService| {
+        let destinations = merge_sort(&service.destinations, compare_destinations);
+        IpvsService { destinations: destinations.into_iter().cloned().collect(), ..service.clone() }
+    };
+    let services = merge_sort(&table.services, compare_services).into_iter().map(sorted).collect();
+    ListIpvsResponse { services, ..table.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn structured_listing_has_the_order_of_the_text_for_scattered_marks() {
+        let service = |index: u32| IpvsService {
+            mark: index.wrapping_mul(2_654_435_761),
+            ..IpvsService::default()
+        };
+        let services = Vec::from_iter((1..=200).map(service));
+        let table = ListIpvsResponse { services, ..ListIpvsResponse::default() };
+        let as_text = merge_sort(&table.services, compare_services);
+        assert_eq!(Vec::from_iter(&in_order(&table).services), as_text);
+    }
 }
