@@ -177,6 +177,13 @@ impl LeaseThread {
         // In this order a suspend is either noticed, or follows the reading.
         let clocks = ClockReading::now();
         let Some(now) = self.clock.now_unless_suspended() else { return };
+        // A deadline covers nine tenths of the time that was left, so the first half of a lease needs only one.
+        let half_lease = self.engine.lease().status(now).in_force.lease / 2;
+        let young_lease = self.engine.leased_until(now).filter(|it| it.remaining(now) > half_lease);
+        let previous = std::mem::replace(&mut self.timers.filter_extended_for, young_lease);
+        if young_lease.is_some() && young_lease == previous {
+            return;
+        }
         self.for_each_group(|group, context| group.extend_filter_deadline((now, clocks), context));
     }
 

@@ -129,6 +129,8 @@ pub(super) struct LoopTimers {
     /// When to check for suspends, interface changes and foreign masters next.
     pub(super) next_periodic_check_at: Mono,
     pub(super) next_filter_reattach_at: Mono,
+    /// The expiry of the lease for which the egress filter's deadlines were last set, during its first half.
+    pub(super) filter_extended_for: Option<Mono>,
     pub(super) stopping_since: Option<Mono>,
     /// Whether the last wait had an overdue deadline and no ready socket, which suggests a busy loop.
     pub(super) may_be_spinning: bool,
@@ -225,6 +227,7 @@ impl LeaseThread {
             timers: LoopTimers {
                 next_periodic_check_at: clock.now(),
                 next_filter_reattach_at: clock.now().after(FILTER_REATTACH_INTERVAL),
+                filter_extended_for: None,
                 stopping_since: None,
                 may_be_spinning: false,
                 should_exit: false,
