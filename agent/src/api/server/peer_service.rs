@@ -128,7 +128,7 @@ impl PeerService {
     ) -> Result<JoinResponse, CallError> {
         let (Handles { fleet, joins, .. }, name) = (&self.handles, &candidate.name);
         let _version_lock = fleet.check_joiner_feature_level(name, message.level).await?;
-        enrolment::ensure_document_allows(fleet.applied_state().document(), candidate)?;
+        enrolment::ensure_document_allows(fleet.applied_state().declared_document(), candidate)?;
         if message.lacks_tracking
             && let Some(refusal) = refusal_for_lack_of_tracking(fleet, candidate).await
         {
