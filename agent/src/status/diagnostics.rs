@@ -37,6 +37,6 @@ impl Diagnostics {
 
 impl fmt::Debug for Diagnostics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Portrait").field("started", &self.started).finish_non_exhaustive()
+        f.debug_struct("Diagnostics").field("started", &self.started).finish_non_exhaustive()
     }
 }

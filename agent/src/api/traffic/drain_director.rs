@@ -64,7 +64,7 @@ async fn drain_on_leader(
         let hint = if member.is_director() {
             "`lvsctl get vips` shows the `directors` of each group"
         } else {
-            "groups that are not routed need cluster version 5: see `lvsctl upgrade status`"
+            "`lvsctl node list` shows the roles; drain a real server without `--director`"
         };
         return Err(CallError::NotThere {
             what: format!("{name} is not a director of any VIP group that can be drained"),

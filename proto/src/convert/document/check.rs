@@ -52,8 +52,8 @@ impl From<&Check> for v1::Check {
         Self {
             kind: kind.into(),
             port: check.port.map_or(0, u32::from),
-            // The default is left unset, so that stored bytes and state hashes stay the same.
             only: check.only.iter().map(ToString::to_string).collect(),
+            // The default is left unset, so that stored bytes and state hashes stay the same.
             through: match check.through {
                 Through::Address => v1::CheckThrough::Unspecified,
                 Through::Vip => v1::CheckThrough::Vip,

@@ -136,7 +136,7 @@ pub(super) fn parse_checks(
         for node in &block.children {
             match node.keyword() {
                 "connect_port" if block.keyword() == "PING_CHECK" => {
-                    outcomes.mark_not_needed(node.id, "a ping has no source port");
+                    outcomes.mark_not_needed(node.id, "a ping has no port");
                 }
                 "fwmark" if block.keyword() == "PING_CHECK" => {
                     outcomes.mark_unsupported(node.id, "pings are sent without a firewall mark");
