@@ -242,7 +242,8 @@ impl Observer {
         let document = state.document();
         let script_failure =
             |set: &SetName| Some((set.clone(), notify.rerun_error(document, set)?));
-        let sets = document.named_sets().chain([&SetName::DEFAULT]);
+        let default_set = SetName::DEFAULT;
+        let sets = document.named_sets().chain([&default_set]);
         let report = self.report.borrow();
         OwnClaims {
             id,
