@@ -290,7 +290,8 @@ impl Ipvs {
     /// fails with an uncertain error ([`KernelError::is_uncertain`]), because it may have taken effect.
     pub async fn perform_all(&mut self, actions: &[&Action]) -> Vec<Result<(), KernelError>> {
         let mut outcomes = Vec::with_capacity(actions.len());
-        for batch in actions.chunks(MAX_BATCH_LEN - 1) {
+        // Leaves room for one more request, and is even, so that a pair of weight changes stays in one datagram.
+        for batch in actions.chunks(MAX_BATCH_LEN - 2) {
             let mut requests = Vec::with_capacity(batch.len());
             let is_sent: Vec<_> = batch
                 .iter()

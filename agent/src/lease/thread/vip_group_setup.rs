@@ -335,6 +335,8 @@ impl LeaseThread {
         let (vip, link) =
             (Box::new(group.vip.clone()), group.interface.as_ref().ok().map(Interface::link));
         self.step(Input::SetGroup { id, vip, link });
+        // The group may come from a named set, whose deadlines are longer than a lease.
+        self.timers.filter_extended_for = None;
         let both = self.groups.get(&id).zip(self.engine.group(id));
         if let Some(fault) = both.and_then(|(group, state)| group.unclaimable_reason(state)) {
             tracing::warn!(%fault, "cannot claim a VIP group on this node");

@@ -68,12 +68,13 @@ pub(super) fn merge_sort<T>(items: &[T], compare: fn(&T, &T) -> Ordering) -> Vec
 /// Returns a copy of the table with its services and destinations in ipvsadm's order.
 #[must_use]
 pub fn in_order(table: &ListIpvsResponse) -> ListIpvsResponse {
-    let sorted = |service: &IpvsService| {
+    let mut sorted = table.clone();
+    sorted.services = merge_sort(&table.services, compare_services).into_iter().cloned().collect();
+    for service in &mut sorted.services {
         let destinations = merge_sort(&service.destinations, compare_destinations);
-        IpvsService { destinations: destinations.into_iter().cloned().collect(), ..service.clone() }
-    };
-    let services = merge_sort(&table.services, compare_services).into_iter().map(sorted).collect();
-    ListIpvsResponse { services, ..table.clone() }
+        service.destinations = destinations.into_iter().cloned().collect();
+    }
+    sorted
 }
 
 #[cfg(test)]
