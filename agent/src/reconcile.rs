@@ -49,6 +49,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 use crate::crash_guard::Guard;
+use crate::fleet::local::watch_channel::send_if_changed;
 use crate::lease::{LeaseCommand, LeaseHandle};
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::raft::Applied;
@@ -249,7 +250,7 @@ pub async fn run<K: Kernel>(
         latest.vips_attached.extend(answering);
         latest.vips_attached.sort_unstable();
         latest.vips_attached.dedup();
-        report.send_if_modified(|report| std::mem::replace(report, latest) != *report);
+        send_if_changed(&report, latest);
         if depth >= ReadDepth::PartialTable || !observed {
             next_check_at = Instant::now() + runner.drift_check_interval();
         }

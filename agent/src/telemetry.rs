@@ -245,9 +245,13 @@ fn build_exporter<T, E: Into<Box<dyn Error + Send + Sync>>>(
     let endpoint =
         Endpoint::find(signal, config.otlp_endpoint.as_deref(), |name| std::env::var(name).ok());
     let endpoint = endpoint.map_err(|error| errors.push(error.into())).ok()??;
-    let result = build(&endpoint);
-    let result = result.map_err(|it| TelemetryError::Exporter { endpoint, source: it.into() });
-    result.map_err(|error| errors.push(error)).ok()
+    match build(&endpoint) {
+        Ok(exporter) => Some(exporter),
+        Err(error) => {
+            errors.push(TelemetryError::Exporter { endpoint, source: error.into() });
+            None
+        }
+    }
 }
 
 /// Returns the default attributes of this agent's OpenTelemetry resource.

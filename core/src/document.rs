@@ -180,8 +180,14 @@ pub(crate) fn stored_changes(old: &Document, new: &Document) -> Vec<String> {
 
     diff_named_objects("vips", &old.vips, &new.vips, |it| &it.name, vip::diff, &mut lines);
     diff_named_objects("pools", &old.pools, &new.pools, |it| &it.name, pool::diff, &mut lines);
-    let (old, new) = (&old.services, &new.services);
-    diff_named_objects("services", old, new, |it| &it.name, service::diff, &mut lines);
+    diff_named_objects(
+        "services",
+        &old.services,
+        &new.services,
+        |it| &it.name,
+        service::diff,
+        &mut lines,
+    );
     lines
 }
 

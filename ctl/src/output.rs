@@ -75,7 +75,9 @@ impl Outcome {
 
     /// Appends [`STALE_WARNING`] to the standard error output if `is_stale`.
     pub(crate) fn with_stale_warning(mut self, is_stale: bool) -> Self {
-        self.stderr.extend(is_stale.then_some(STALE_WARNING));
+        if is_stale {
+            self.stderr.push_str(STALE_WARNING);
+        }
         self
     }
 

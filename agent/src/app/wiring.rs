@@ -393,16 +393,27 @@ impl<'a> Wiring<'a> {
         let warnings = self.local_node.discovery_warnings.clone();
         let push_queues = self.handles.pool_sync.push_queues.clone();
         let checks = self.handles.on_demand_checks.clone();
-        let task = discovery::run(self.fleet(), warnings, push_queues, secrets(), checks, stop());
-        spawn.spawn_task("discovery", task);
-        let failures = self.local_node.registry_failures.clone();
-        let task =
-            service_registration::run(self.fleet(), observer.clone(), failures, secrets(), stop());
-        spawn.spawn_task("publishing", task);
-        let failures = self.local_node.notification_failures.clone();
-        let task =
-            delivery::run(served_state.clone(), observer.clone(), failures, secrets(), stop());
-        spawn.spawn_task("notifications", task);
+        let discovery =
+            discovery::run(self.fleet(), warnings, push_queues, secrets(), checks, stop());
+        spawn.spawn_task("discovery", discovery);
+        let registry_failures = self.local_node.registry_failures.clone();
+        let publishing = service_registration::run(
+            self.fleet(),
+            observer.clone(),
+            registry_failures,
+            secrets(),
+            stop(),
+        );
+        spawn.spawn_task("publishing", publishing);
+        let notification_failures = self.local_node.notification_failures.clone();
+        let notifications = delivery::run(
+            served_state.clone(),
+            observer.clone(),
+            notification_failures,
+            secrets(),
+            stop(),
+        );
+        spawn.spawn_task("notifications", notifications);
 
         let hooks = hooks::Hooks {
             groups_with_routes: self.groups_with_routes.clone(),
@@ -467,21 +478,27 @@ impl<'a> Wiring<'a> {
         let hold_changes =
             record_hold_changes(self.fleet(), self.local_node.hold_changed_unix_ms.clone());
         spawn.spawn_task("hold changes", self.until_shutdown(hold_changes));
-        let task = sole_voter_consent::run(self.fleet(), senders.faults.awaiting_consent.clone());
-        let task = self.when_director_or_voter(self.until_shutdown(task));
-        spawn.spawn_task("sole voter consent", task);
-        let task = divergence::run(self.fleet(), senders.faults.diverged_nodes.clone());
-        let task = self.when_director_or_voter(self.until_shutdown(task));
-        spawn.spawn_task("divergence check", task);
+        let consent =
+            sole_voter_consent::run(self.fleet(), senders.faults.awaiting_consent.clone());
+        spawn.spawn_task(
+            "sole voter consent",
+            self.when_director_or_voter(self.until_shutdown(consent)),
+        );
+        let comparison = divergence::run(self.fleet(), senders.faults.diverged_nodes.clone());
+        spawn.spawn_task(
+            "divergence check",
+            self.when_director_or_voter(self.until_shutdown(comparison)),
+        );
         spawn.spawn_task("idle channels", handles.fleet.channels.clone().close_idle(stop()));
         spawn.spawn_task("membership check", removal_detection::run(membership_check, stop()));
         spawn
             .spawn_task("commit of local changes", local_journal_commit::run(self.fleet(), stop()));
         spawn.spawn_task("removed real servers", discovery::removals::run(self.fleet(), stop()));
-        let task = override_expiry::run(self.local_node.served_state.clone(), name.clone(), stop());
-        spawn.spawn_task("override expiry", task);
-        let task = auto_rollback::run(raft.clone(), observer.clone(), name.clone(), stop());
-        spawn.spawn_task("automatic rollback", self.when_director_or_voter(task));
+        let expiry =
+            override_expiry::run(self.local_node.served_state.clone(), name.clone(), stop());
+        spawn.spawn_task("override expiry", expiry);
+        let rollback = auto_rollback::run(raft.clone(), observer.clone(), name.clone(), stop());
+        spawn.spawn_task("automatic rollback", self.when_director_or_voter(rollback));
         let reporter = real_server_readiness::ReadinessReporter {
             fleet: self.fleet(),
             report: node_report.clone(),
@@ -496,18 +513,18 @@ impl<'a> Wiring<'a> {
             other_path_faults: senders.other_path_faults.clone(),
             outages: senders.outages.clone(),
         };
-        let task = cluster_event_recorder::run(monitor, stop());
-        spawn.spawn_task("event monitor", self.when_director_or_voter(task));
-        let task = failback::run(handles.handover.clone(), stop());
-        spawn.spawn_task("failback", self.when_director_or_voter(task));
+        let recorder = cluster_event_recorder::run(monitor, stop());
+        spawn.spawn_task("event monitor", self.when_director_or_voter(recorder));
+        let failback = failback::run(handles.handover.clone(), stop());
+        spawn.spawn_task("failback", self.when_director_or_voter(failback));
         let failover_state = senders.failover_state.clone();
-        let task = director_ranking::rank_directors(handles.handover.clone(), failover_state);
-        spawn.spawn_task("ranking", self.when_director_or_voter(self.until_shutdown(task)));
-        let task = failover_trace::run(self.fleet(), telemetry.tracer(), stop());
-        spawn.spawn_task("failover traces", self.when_director_or_voter(task));
+        let ranking = director_ranking::rank_directors(handles.handover.clone(), failover_state);
+        spawn.spawn_task("ranking", self.when_director_or_voter(self.until_shutdown(ranking)));
+        let failover_traces = failover_trace::run(self.fleet(), telemetry.tracer(), stop());
+        spawn.spawn_task("failover traces", self.when_director_or_voter(failover_traces));
         if telemetry.exports_traces {
-            let task = release_trace::run(self.fleet(), telemetry.tracer(), stop());
-            spawn.spawn_task("release traces", self.when_director_or_voter(task));
+            let release_traces = release_trace::run(self.fleet(), telemetry.tracer(), stop());
+            spawn.spawn_task("release traces", self.when_director_or_voter(release_traces));
         }
         let prober = failover_readiness::Prober {
             fleet: self.fleet(),

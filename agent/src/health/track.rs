@@ -217,7 +217,7 @@ impl ItemMonitor<'_> {
                 detail.since_unix_ms = unix_ms();
             }
         });
-        if let (_, Some(fault)) = result_of(Some(&reading)) {
+        if let Some(fault) = reading.failure_reason() {
             tracing::warn!(fault, "a tracked program is failing");
         } else {
             tracing::info!(name, "a tracked program is passing");

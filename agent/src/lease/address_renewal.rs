@@ -31,9 +31,15 @@ struct FencedAddress {
 impl FencedAddress {
     fn new(address: &PreparedAddress, ipv6_lifetime: Duration) -> Self {
         let lifetime = if address.address().is_ipv6() { ipv6_lifetime } else { FENCED_LIFETIME };
-        let (ifindex, network) = (address.ifindex(), address.network());
-        let prepared = PreparedAddress::with_prefix(ifindex, network, lifetime, address.label());
-        Self { prepared, skipped_renewals: skipped_renewals(lifetime) }
+        Self {
+            prepared: PreparedAddress::with_prefix(
+                address.ifindex(),
+                address.network(),
+                lifetime,
+                address.label(),
+            ),
+            skipped_renewals: skipped_renewals(lifetime),
+        }
     }
 }
 

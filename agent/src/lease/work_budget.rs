@@ -22,24 +22,34 @@ pub(super) enum Work {
 #[derive(Debug)]
 pub(super) struct WorkBudget {
     limit: Duration,
-    /// Indexed by [`Work`].
-    spent: [Duration; 2],
+    on_addresses: Duration,
+    on_announcements: Duration,
 }
 
 impl WorkBudget {
     pub(super) fn new(lease: Duration) -> Self {
-        Self { limit: (lease / LEASE_DIVISOR).min(MAX_LIMIT), spent: [Duration::ZERO; 2] }
+        Self {
+            limit: (lease / LEASE_DIVISOR).min(MAX_LIMIT),
+            on_addresses: Duration::ZERO,
+            on_announcements: Duration::ZERO,
+        }
     }
 
     pub(super) fn has_time_for(&self, work: Work) -> bool {
-        self.spent[work as usize] < self.limit
+        match work {
+            Work::Addresses => self.on_addresses < self.limit,
+            Work::Announcements => self.on_announcements < self.limit,
+        }
     }
 
     pub(super) fn spend(&mut self, work: Work, time: Duration) {
-        self.spent[work as usize] += time;
+        match work {
+            Work::Addresses => self.on_addresses += time,
+            Work::Announcements => self.on_announcements += time,
+        }
     }
 
     pub(super) fn spent(&self) -> Duration {
-        self.spent.iter().sum()
+        self.on_addresses + self.on_announcements
     }
 }

@@ -12,8 +12,12 @@ impl Pki {
     /// Waits until this node has applied the admission of `id`, then builds the response, which includes the lease key.
     pub(crate) async fn build_join_response(&self, id: NodeId) -> Result<JoinResponse, CallError> {
         let mut state = self.fleet.raft.state.clone();
-        let admitted = state.wait_for(|applied| applied.state.next_id() > id);
-        let applied = admitted.await.map_err(|_| CallError::Stopping)?.state.clone();
+        let applied = state
+            .wait_for(|applied| applied.state.next_id() > id)
+            .await
+            .map_err(|_| CallError::Stopping)?
+            .state
+            .clone();
         let identity = &self.fleet.identity;
         let keys = self.lease_keyring.valid_keys(applied.lease_keys());
         let key = keys.into_iter().next().ok_or(CallError::NotLeader)?;

@@ -388,9 +388,17 @@ impl<K: Kernel> RoundRunner<K> {
         scope: &Scope,
         depth: ReadDepth,
     ) -> Result<(Observed, Extent), String> {
-        let uses_cached_table =
-            depth <= ReadDepth::SkipTable && scope.ipvs && !self.table_cache.is_empty();
-        let compared_services = if uses_cached_table { self.dirty_services() } else { Extent::All };
+        let compared_services = match depth {
+            ReadDepth::CacheOnly | ReadDepth::SkipTable
+                if scope.ipvs && !self.table_cache.is_empty() =>
+            {
+                self.dirty_services()
+            }
+            ReadDepth::CacheOnly
+            | ReadDepth::SkipTable
+            | ReadDepth::PartialTable
+            | ReadDepth::FullTable => Extent::All,
+        };
         // Non-table state must be read if its plan changed or operations on it remain.
         let has_non_table_work = self
             .last_round

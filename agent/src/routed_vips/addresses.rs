@@ -266,7 +266,9 @@ impl RouteController<'_> {
                     );
                 }
             }
-            std::mem::replace(&mut published.routes_by_group, groups) != published.routes_by_group
+            let changed = published.routes_by_group != groups;
+            published.routes_by_group = groups;
+            changed
         });
     }
 }

@@ -333,12 +333,16 @@ fn parse_own_identity(cert: &[u8], name: &str, path: &Path) -> Result<Peer, TlsE
     let peer_error = |source| TlsError::Peer { path: path.to_owned(), source };
     let own = Peer::from_der(&pem.contents).map_err(peer_error)?;
     if own.kind != PeerKind::Node || own.name != name {
-        let (path, name) = (path.to_owned(), name.to_owned());
-        return Err(TlsError::OtherName { path, found: own, name });
+        return Err(TlsError::OtherName {
+            path: path.to_owned(),
+            found: own,
+            name: name.to_owned(),
+        });
     }
-    let names = subject_alt_names(&pem.contents).map_err(peer_error)?;
-    let has_server_name =
-        names.iter().any(|name| matches!(name, San::Dns(dns) if dns == SERVER_NAME));
+    let has_server_name = subject_alt_names(&pem.contents)
+        .map_err(peer_error)?
+        .iter()
+        .any(|name| matches!(name, San::Dns(dns) if dns == SERVER_NAME));
     match has_server_name {
         true => Ok(own),
         false => Err(TlsError::ServerName { path: path.to_owned() }),

@@ -131,8 +131,14 @@ impl<'a> MisplacedVip<'a> {
                 return None;
             }
             let is_group_mixed = vip.addresses.iter().any(|it| own.subnet_of(*it).is_some());
-            let (group, configured) = (&vip.name, &vip.interface);
-            Some(Self { group, address, configured, matching, subnet, is_group_mixed })
+            Some(Self {
+                group: &vip.name,
+                address,
+                configured: &vip.interface,
+                matching,
+                subnet,
+                is_group_mixed,
+            })
         })
     }
 

@@ -163,8 +163,17 @@ pub(super) fn validate(path: &str, discovery: &Discovery, guard: Guard, findings
 /// Returns the port that a discovery source sets for all its real servers, with the name of its key (`dns.port`).
 /// `None` if each real server is discovered with its own port.
 pub(super) const fn fixed_port(discovery: &Discovery) -> Option<(&'static str, u16)> {
-    let Discovery::Dns(DnsSource { port: Some(port), .. }) = discovery else { return None };
-    Some(("dns.port", *port))
+    match discovery {
+        Discovery::Dns(DnsSource { port: Some(port), .. }) => Some(("dns.port", *port)),
+        Discovery::Dns(_)
+        | Discovery::File(_)
+        | Discovery::Http(_)
+        | Discovery::Consul(_)
+        | Discovery::Etcd(_)
+        | Discovery::Kubernetes(_)
+        | Discovery::Nacos(_)
+        | Discovery::Push => None,
+    }
 }
 
 fn validate_http(path: &str, http: &HttpSource, findings: &mut Findings) {

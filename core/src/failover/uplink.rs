@@ -411,8 +411,12 @@ impl Uplink {
             if let Some(test) = previous.remove(&key) {
                 self.tests.insert(key, test);
             } else if was_reachable && !may_share_fault {
-                let intervals_left = FAST_PROBES;
-                let test = Test { address, asked_at: now, intervals_left, has_reference: false };
+                let test = Test {
+                    address,
+                    asked_at: now,
+                    intervals_left: FAST_PROBES,
+                    has_reference: false,
+                };
                 self.tests.insert(key, test);
                 has_started = true;
             }

@@ -252,8 +252,12 @@ fn mark_rules(document: &Document) -> Marks {
                 service.served(vip).filter(|address| address.is_ipv6() == ipv6).collect();
             if !addresses.is_empty() {
                 let ports = merge_adjacent_ranges(&marking.ports);
-                let protocol = marking.protocol;
-                marks.insert(MarkRule { mark: *mark, addresses, protocol, ports });
+                marks.insert(MarkRule {
+                    mark: *mark,
+                    addresses,
+                    protocol: marking.protocol,
+                    ports,
+                });
             }
         }
     }

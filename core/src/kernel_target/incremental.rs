@@ -182,8 +182,13 @@ impl CachedPlan {
         let touched = self.possibly_changed_pools(&old_state, state, &pools, is_director);
         let same_document = Arc::ptr_eq(old_document, new_document);
         if same_document && touched.is_empty() {
-            let (table, old_keys) = (Table::new(), BTreeSet::new());
-            return Some(self.replace_services(state, roles, is_director, table, &old_keys));
+            return Some(self.replace_services(
+                state,
+                roles,
+                is_director,
+                Table::new(),
+                &BTreeSet::new(),
+            ));
         }
         // Compares only the service definition. `touched` covers changes to its pool.
         let is_unchanged = |old: Option<&Service>, service: &Service| match known_changes {

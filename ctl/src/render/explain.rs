@@ -129,7 +129,9 @@ fn format_kernel_entry(kernel: &KernelWeight) -> String {
     for (count, noun) in
         [(active, "connection"), (inactive, "inactive one"), (persistent, "persistence template")]
     {
-        parts.extend((*count > 0).then(|| counted(*count, noun)));
+        if *count > 0 {
+            parts.push(counted(*count, noun));
+        }
     }
     let parts = parts.join(", ");
     if reason.is_empty() { parts } else { format!("{parts}: {reason}") }

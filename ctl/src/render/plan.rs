@@ -19,10 +19,20 @@ pub(crate) fn render_plan(
     apply_command: &str,
     painter: Painter,
 ) -> String {
-    let PlanResponse { revision, changes, warnings, nodes, outages, .. } = response;
+    let PlanResponse {
+        revision,
+        unchanged,
+        changes,
+        warnings,
+        nodes,
+        outages,
+        gaps,
+        unpredictable,
+        ..
+    } = response;
     let warning = |line: &String| painter.paint(Tone::Changed, &format!("warning: {line}")) + "\n";
     let warnings: String = warnings.iter().map(warning).collect();
-    if response.unchanged {
+    if *unchanged {
         return format!(
             "revision {revision} already matches; there is nothing to change\n{warnings}"
         );
@@ -43,8 +53,7 @@ pub(crate) fn render_plan(
         text += &format!("  {}\n", painter.paint(tone, &format!("{sign} {change}")));
     }
     text += &super::pools::drain_notes(&response.draining);
-    let is_harmless =
-        outages.is_empty() && response.gaps.is_empty() && response.unpredictable.is_empty();
+    let is_harmless = outages.is_empty() && gaps.is_empty() && unpredictable.is_empty();
     text.extend(response.tried.as_ref().map(|report| format!("\n{}", render_try_results(report))));
     text += &format!("\n{}", render_client_effects(response, painter));
     let idle_text =

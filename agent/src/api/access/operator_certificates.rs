@@ -103,8 +103,9 @@ pub(crate) async fn renew_operator_certificate(
     })?;
     let renewal = Some((to, current));
     let issued =
-        issue_operator_certificate(&pki.fleet, &issuer, renewal, &certificate_request, context);
-    issued.await.map(Some)
+        issue_operator_certificate(&pki.fleet, &issuer, renewal, &certificate_request, context)
+            .await?;
+    Ok(Some(issued))
 }
 
 /// Signs an operator certificate and records it in the log. Runs on the leader. In a rotation, `renewal` has the new

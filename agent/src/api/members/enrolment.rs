@@ -45,11 +45,14 @@ pub(crate) async fn enrol_node(
     let source = source.filter(|_| !is_forwarded);
     check_rate_limit(pki, source)?;
     let admit = || admit_on_leader(pki, joins, keys, &message);
-    let call = pki.fleet.leader.call(&context, admit, async |channels, address| {
-        let request = context.request(message.clone());
-        channels.peer_client(address).enrol(request).await.map(Response::into_inner)
-    });
-    let response = call.await;
+    let response = pki
+        .fleet
+        .leader
+        .call(&context, admit, async |channels, address| {
+            let request = context.request(message.clone());
+            channels.peer_client(address).enrol(request).await.map(Response::into_inner)
+        })
+        .await;
     if let (Ok(_), Some(source)) = (&response, source) {
         pki.rate_limit.forgive(source);
     }

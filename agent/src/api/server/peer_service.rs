@@ -481,8 +481,9 @@ implement_service!(
             request: Request<wire::OrderRequest>,
         ) -> Result<wire::OrderResponse, CallError> {
             let doing = "read the order of real servers";
-            let (order, message) = (&self.handles.hash_scheduler_sync, request.into_inner());
-            let result = hash_scheduler_sync::handle_order_request(order, &message).await;
+            let sync = &self.handles.hash_scheduler_sync;
+            let message = request.into_inner();
+            let result = hash_scheduler_sync::handle_order_request(sync, &message).await;
             result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))
         }
     }

@@ -87,8 +87,9 @@ async fn execute_drain(
         }
         if request.undo && !places.is_empty() {
             let command = Command::Rebooted { places };
-            let submit = fleet.submit_noop_undo(context, audit_description(request), command);
-            response.warnings.extend(submit.await?);
+            let local_warning =
+                fleet.submit_noop_undo(context, audit_description(request), command).await?;
+            response.warnings.extend(local_warning);
         }
         return Ok(response);
     }
@@ -138,8 +139,9 @@ async fn execute_drain(
         response.warnings.extend(drain_warnings(&state, &request.service, &selected));
         response.warnings.extend(foreign_master_warnings(fleet, &request.service, &selected).await);
     }
-    let submit = fleet.submit_drain_or_override(context, audit_description(request), command);
-    response.warnings.extend(submit.await?);
+    let local_warning =
+        fleet.submit_drain_or_override(context, audit_description(request), command).await?;
+    response.warnings.extend(local_warning);
     tracing::info!(
         what = request.what,
         service = request.service,

@@ -55,8 +55,9 @@ async fn execute_override(
     let has_target_address = |place: &Place| places.iter().any(|it| it.address == place.address);
     if verdict.is_none() && !state.overrides().any(|(place, _)| has_target_address(place)) {
         let command = Command::Override { places, value: None };
-        let submit = fleet.submit_noop_undo(context, audit_description(request, None), command);
-        let warnings = Vec::from_iter(submit.await?);
+        let local_warning =
+            fleet.submit_noop_undo(context, audit_description(request, None), command).await?;
+        let warnings = local_warning.into_iter().collect();
         return Ok(v1::SetOverrideResponse { warnings, ..Default::default() });
     }
     let now = unix_ms();

@@ -67,9 +67,12 @@ pub(crate) fn cannot_take_over_message(directors: &str, partner: &str) -> String
 
 impl NodeFaults {
     pub(crate) fn messages(&self) -> Vec<String> {
-        let diverged = self.diverged_nodes.borrow().clone().into_iter();
-        let diverged =
-            diverged.map(|(node, difference)| format!("node {node} has diverged: {difference}"));
+        let diverged = self
+            .diverged_nodes
+            .borrow()
+            .clone()
+            .into_iter()
+            .map(|(node, difference)| format!("node {node} has diverged: {difference}"));
         let reverted = self.reverted_revision.borrow().map(|revision| {
             format!("it reverted the routes and rules of unconfirmed revision {revision}; the rollback needs a quorum")
         });

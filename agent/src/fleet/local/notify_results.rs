@@ -36,13 +36,17 @@ impl NotifyResults {
 
     /// Returns one failure for each script key in `agent.toml`.
     pub(crate) fn failures_by_script(&self) -> BTreeMap<&str, String> {
-        let failures = self.current_failures.iter();
-        failures.map(|((key, _), reason)| (key.as_str(), reason.clone())).collect()
+        self.current_failures
+            .iter()
+            .map(|((key, _), reason)| (key.as_str(), reason.clone()))
+            .collect()
     }
 
     pub(crate) fn current_or_recent_failure(&self) -> Option<String> {
-        let last = self.last_failure.as_ref();
-        let recent = last.filter(|(failed_at, _)| failed_at.elapsed() < MIN_REPORT_DURATION);
+        let recent = self
+            .last_failure
+            .as_ref()
+            .filter(|(failed_at, _)| failed_at.elapsed() < MIN_REPORT_DURATION);
         self.current_failures.values().next().or(recent.map(|(_, reason)| reason)).cloned()
     }
 }

@@ -134,7 +134,6 @@ pub(crate) fn encode(
 pub(crate) fn decode(report: &FitnessReport, document: &Document, own: &Fitness) -> NodeView {
     let groups = group_names(document);
     let links = report.links.clone().unwrap_or_default();
-    let senders = report.senders.as_ref();
     let mut node = NodeView {
         ineligible: (!report.eligible).then(String::new),
         fitness: report.fitness.clone().unwrap_or_default().into(),
@@ -145,7 +144,10 @@ pub(crate) fn decode(report: &FitnessReport, document: &Document, own: &Fitness)
         revision: report.revision,
         unreachable: node_ids(&links.uncalled),
         unheard: node_ids(&links.unheard),
-        senders: senders.map(|it| it.hashes.iter().copied().map(SenderId).collect()),
+        senders: report
+            .senders
+            .as_ref()
+            .map(|it| it.hashes.iter().copied().map(SenderId).collect()),
         inquiry: decode_inquiry(report),
         ..NodeView::default()
     };

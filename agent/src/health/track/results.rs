@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use lvsmesh_core::failover::director_ranking::{Programs, Score};
 use lvsmesh_core::model::SetName;
 
-use super::item_status::result_of;
 use crate::config::Track;
 
 /// The current result of one tracked item.
@@ -24,6 +23,15 @@ pub(crate) enum Reading {
 }
 
 impl Reading {
+    /// Returns why the item fails, or `None` if it passes or has no result yet.
+    pub(super) fn failure_reason(&self) -> Option<&str> {
+        match self {
+            Self::Pending => None,
+            Self::Adds(_, reason) | Self::Excludes(reason) => reason.as_deref(),
+            Self::Fails(reason) => Some(reason),
+        }
+    }
+
     pub(super) const fn is_pending(&self) -> bool {
         matches!(self, Self::Pending | Self::Excludes(None))
     }
@@ -55,8 +63,13 @@ impl TrackedResults {
     pub(crate) fn initial(track: &Track) -> Self {
         let reading =
             |mandatory: bool| if mandatory { Reading::Excludes(None) } else { Reading::Pending };
-        let items = track.items.iter();
-        Self::new(items.map(|(name, item)| (name.clone(), reading(item.mandatory))).collect())
+        Self::new(
+            track
+                .items
+                .iter()
+                .map(|(name, item)| (name.clone(), reading(item.mandatory)))
+                .collect(),
+        )
     }
 
     /// Returns why this director is not eligible to hold the VIPs, if a mandatory item has not passed.
@@ -95,7 +108,7 @@ impl TrackedResults {
 
     /// Returns each item's name, and its failure reason if it fails.
     pub(crate) fn failures_by_item(&self) -> BTreeMap<String, Option<String>> {
-        let failure = |reading: &Reading| result_of(Some(reading)).1.cloned();
+        let failure = |reading: &Reading| reading.failure_reason().map(str::to_owned);
         self.0.iter().map(|(name, reading)| (name.clone(), failure(reading))).collect()
     }
 

@@ -68,15 +68,25 @@ pub(super) fn encode_pending_change(
     pending: &PendingChange,
     document: &Document,
 ) -> internal::PendingChange {
+    let PendingChange {
+        author,
+        back_to,
+        before,
+        within_ms,
+        left_ms,
+        index,
+        unix_ms,
+        healthy_before,
+    } = pending;
     internal::PendingChange {
-        author: pending.author.clone(),
-        back_to: pending.back_to,
-        back: Some((&DocumentDelta::between(document, &pending.before)).into()),
-        within_ms: pending.within_ms,
-        left_ms: pending.left_ms,
-        index: pending.index,
-        unix_ms: pending.unix_ms,
-        healthy_before: pending.healthy_before.clone(),
+        author: author.clone(),
+        back_to: *back_to,
+        back: Some((&DocumentDelta::between(document, before)).into()),
+        within_ms: *within_ms,
+        left_ms: *left_ms,
+        index: *index,
+        unix_ms: *unix_ms,
+        healthy_before: healthy_before.clone(),
     }
 }
 

@@ -81,8 +81,15 @@ impl Undrain {
             Some(waiter) => waiter.undrain_when_healthy(&client, &request).await?,
             None => call_drain(&client, request).await?,
         };
-        let v1::DrainResponse { mut warnings, changed, director, faults, idle, .. } = response;
-        let undrained = response.real_servers;
+        let v1::DrainResponse {
+            real_servers: undrained,
+            mut warnings,
+            changed,
+            director,
+            faults,
+            idle,
+            ..
+        } = response;
         if let Some(named) = director.filter(|director| director.drained) {
             if !named.in_pool && filter.service.is_empty() && !for_reboot {
                 return undrain_director(&client, &target).await;

@@ -81,13 +81,14 @@ impl RolloutProgress {
     ) {
         for vip in &status.vips {
             let added = vip.unserved_addresses.iter().filter(|it| !old.contains(*it));
-            let added = abridged(&Vec::from_iter(added), MAX_SHOWN_ADDRESSES);
-            if added.is_empty() {
+            let shown = abridged(&Vec::from_iter(added), MAX_SHOWN_ADDRESSES);
+            if shown.is_empty() {
                 continue;
             }
-            let cause = vip.reasons.first().map(|it| format!(": {}", it.message));
-            let (added, cause) = (added.join(", "), cause.unwrap_or_default());
-            let text = format!("VIP group {} does not serve {added}{cause}", vip.name);
+            let cause =
+                vip.reasons.first().map(|it| format!(": {}", it.message)).unwrap_or_default();
+            let list = shown.join(", ");
+            let text = format!("VIP group {} does not serve {list}{cause}", vip.name);
             self.push(text, Some(Outlook::AddressUnserved));
         }
     }
