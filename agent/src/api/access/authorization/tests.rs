@@ -9,6 +9,7 @@ use crate::fixtures::{LVS_1, TestFleet, WEB_1};
 use crate::tls::credentials::tests::TestCa as Issuer;
 
 /// A policy, and the state against which it identifies callers.
+#[derive(Debug)]
 struct Listener {
     authorization: Authorization,
     state: watch::Receiver<Applied>,
