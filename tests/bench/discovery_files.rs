@@ -46,11 +46,12 @@ fn start_fleet(files: u32, servers: u32, release_directory: Option<PathBuf>) -> 
         document +=
             &format!("- {{ name: p{index}, discovery: {{ file: {{ path: {file:?} }} }} }}\n");
     }
-    let voters = &[(LVS_1.0, &["director"][..])];
-    let fleet = Fleet::start_on(
-        lab,
-        &FleetOptions { voters, release_directory, ..FleetOptions::default() },
-    );
+    let options = FleetOptions {
+        voters: &[(LVS_1.0, &["director"])],
+        release_directory,
+        ..FleetOptions::default()
+    };
+    let fleet = Fleet::start_on(lab, &options);
     let _applied = fleet.ctl.apply(&document, &["--timeout=60s"]).expect_success();
     fleet
 }
