@@ -45,7 +45,6 @@ mod vip_group;
 mod work_budget;
 
 pub(crate) use advert_mismatch::Reason;
-pub(crate) use advert_socket::AnyVrrpSocket;
 pub use commands::queue;
 pub(crate) use commands::{LeaseCommand, LeaseInputs, WithoutQuorum};
 pub(crate) use config::{LeaseStartError, LeaseThreadConfig};

@@ -83,3 +83,4 @@ pub mod telemetry;
 pub mod tls;
 pub mod transport;
 pub mod ui;
+mod watch_channel;

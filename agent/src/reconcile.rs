@@ -49,11 +49,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 use crate::crash_guard::Guard;
-use crate::fleet::local::watch_channel::send_if_changed;
 use crate::lease::{LeaseCommand, LeaseHandle};
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::raft::Applied;
 use crate::telemetry::propagate::set_parent;
+use crate::watch_channel::send_if_changed;
 
 /// Capacity of the channel of kernel address events, [`Reconciler::news`].
 pub const KERNEL_EVENT_CAPACITY: usize = 256;

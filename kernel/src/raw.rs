@@ -15,6 +15,7 @@ mod process;
 mod shared_memory;
 mod syn_probe;
 mod vrrp;
+mod vrrp_any;
 mod vrrp_v6;
 
 use std::ffi::CStr;
@@ -47,6 +48,7 @@ pub use syn_probe::send_syns;
 pub(crate) use syn_probe::{Flag, build_segment, parse_reply};
 pub(crate) use vrrp::TOS;
 pub use vrrp::{GROUP, Received, VrrpSocket};
+pub use vrrp_any::AnyVrrpSocket;
 pub use vrrp_v6::{GROUP_V6, VrrpSocketV6};
 
 /// EtherTypes, <linux/if_ether.h>.

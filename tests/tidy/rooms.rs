@@ -27,7 +27,7 @@ const MODULE_LAYERS: [(&str, &[&str]); 6] = [
         "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status",
         "routed_vips", "controllers", "doctor", "notify", "service_registration", "discovery", "health", "data_path", "pki",
         "fleet", "reconcile", "lease", "crash_guard", "raft", "node", "external_clients", "transport", "tls", "scripts", "telemetry", "config",
-        "blocking", "exhaustion",
+        "blocking", "exhaustion", "watch_channel",
     ]),
     ("interop", &["lib", "fuzzing", "export", "import", "agent_config", "ipvsadm", "snmp"]),
     ("ctl", &[

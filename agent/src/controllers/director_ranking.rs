@@ -21,12 +21,12 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::vip_handover::{self, Handover};
 use crate::fleet::local::local_service_health::FailoverState;
-use crate::fleet::local::watch_channel::send_if_changed;
 use crate::fleet::reports::fitness_report::{
     MAX_SENDERS, Reassembler, decode, decode_inquiry, encode, split,
 };
 use crate::fleet::reports::fleet_view::{hold_state, node_ids};
 use crate::lease::{LeaseCommand, Tenure};
+use crate::watch_channel::send_if_changed;
 
 /// Runs until the lease thread exits.
 pub(crate) async fn rank_directors(

@@ -20,12 +20,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
 use crate::fleet::local::local_service_health::FailoverState;
-use crate::fleet::local::watch_channel::send_if_changed;
 use crate::health::track::results::TrackedResults;
 use crate::lease::LeaseStatus;
 use crate::raft::Applied;
 use crate::reconcile::NodeReport;
 use crate::reconcile::exclusion_table::ExclusionTable;
+use crate::watch_channel::send_if_changed;
 
 /// Interval at which the nftables table is verified, and a failed change is retried.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -12,10 +12,10 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::fleet::local::watch_channel::send_if_changed;
 use crate::lease::ListeningSockets;
 use crate::raft::Applied;
 use crate::reconcile::{Links, interface_fault};
+use crate::watch_channel::send_if_changed;
 
 /// Interval at which the sockets are read.
 const TICK: Duration = Duration::from_millis(100);

@@ -28,10 +28,10 @@ use lvsmesh_kernel::interface::look_up;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::fleet::local::local_service_health::{Observer, UplinkSenders};
-use crate::fleet::local::watch_channel::send_if_changed;
 use crate::fleet::sets::held_sets::groups_allowed_on;
 use crate::lease::{LeaseCommand, LeaseHandle};
 use crate::raft::RaftHandle;
+use crate::watch_channel::send_if_changed;
 use gateways::{NextHops, route_gateways};
 use probe::Probe;
 use reception::ReceiveMonitor;

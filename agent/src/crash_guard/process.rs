@@ -20,7 +20,9 @@ use lvsmesh_kernel::bind_with_priority;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::egress_filter::Program;
 use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
-use lvsmesh_kernel::raw::{lock_memory, set_highest_nice_priority, set_real_time_priority};
+use lvsmesh_kernel::raw::{
+    AnyVrrpSocket, lock_memory, set_highest_nice_priority, set_real_time_priority,
+};
 use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 use lvsmesh_kernel::{Errno, Kernel, KernelError, Linux};
 use nix::sys::signal::{SigSet, Signal};
@@ -30,7 +32,6 @@ use super::liveness_lock::{LOCK, acquire_guard_lock, wait_for_liveness_lock};
 use super::protocol::{Credentials, Goodbye};
 use super::shared_memory::{CHECKS_UNTIL_HUNG, HangDetector, SharedMemory};
 use super::{Line, Vip};
-use crate::lease::AnyVrrpSocket;
 use crate::node::sysctl_pause::SysctlPause;
 use crate::transport::lease_hmac::Authenticator;
 

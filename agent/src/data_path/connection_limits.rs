@@ -13,7 +13,7 @@ use lvsmesh_kernel::ipvs::{Ipvs, Listing};
 use tokio::time::sleep;
 
 use super::DataPath;
-use crate::fleet::local::watch_channel::send_if_changed;
+use crate::watch_channel::send_if_changed;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(3);
 

@@ -7,4 +7,3 @@ pub(crate) mod local_service_health;
 pub(crate) mod node_faults;
 pub(crate) mod notify_results;
 pub(crate) mod passing_servers;
-pub(crate) mod watch_channel;

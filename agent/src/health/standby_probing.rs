@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 use super::checks::{CheckResources, Checks};
 use super::running_probes::InFlight;
 use crate::fleet::changes::served_state::ServedState;
-use crate::fleet::local::watch_channel::send_if_changed;
 use crate::raft::Applied;
+use crate::watch_channel::send_if_changed;
 
 /// Interval between comparisons of the local results with the replicated state.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(1);

@@ -8,8 +8,7 @@ use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::vip_engine::ReceivedAdvert;
 use lvsmesh_core::vrrp::Advert;
-use lvsmesh_kernel::raw::{Received, VrrpSocket, VrrpSocketV6};
-use lvsmesh_kernel::{Errno, KernelError};
+use lvsmesh_kernel::raw::{AnyVrrpSocket, Received};
 
 use super::interface::Interface;
 use super::segment::{enlarge_receive_buffer, packet_limit};
@@ -42,35 +41,6 @@ impl AdvertSocketSpec {
     }
 }
 
-/// A VRRP socket of either address family.
-#[derive(Debug)]
-pub(crate) enum AnyVrrpSocket {
-    V4(VrrpSocket),
-    V6(VrrpSocketV6),
-}
-
-impl AnyVrrpSocket {
-    pub(crate) fn open(name: &str, ifindex: u32, source: IpAddr) -> Result<Self, KernelError> {
-        match source {
-            IpAddr::V4(source) => VrrpSocket::open(name, ifindex, Some(source)).map(Self::V4),
-            IpAddr::V6(source) => VrrpSocketV6::open(name, ifindex, source).map(Self::V6),
-        }
-    }
-
-    /// Sends an encoded advert to one router, or by multicast if `to` is `None`.
-    pub(crate) fn send(&self, advert: &[u8], to: Option<IpAddr>) -> Result<(), Errno> {
-        match (self, to) {
-            (Self::V4(socket), None) => socket.send(advert),
-            (Self::V4(socket), Some(IpAddr::V4(router))) => socket.send_to(advert, router),
-            (Self::V6(socket), None) => socket.send(advert),
-            (Self::V6(socket), Some(IpAddr::V6(router))) => socket.send_to(advert, router),
-            (Self::V4(_), Some(IpAddr::V6(_))) | (Self::V6(_), Some(IpAddr::V4(_))) => {
-                Err(Errno::EAFNOSUPPORT)
-            }
-        }
-    }
-}
-
 #[derive(Debug)]
 pub(super) struct AdvertSocket {
     pub(super) spec: AdvertSocketSpec,
@@ -93,11 +63,7 @@ impl AdvertSocket {
     pub(super) fn receive_adverts(&mut self) -> Vec<(Option<u8>, ReceivedAdvert)> {
         let (mut buffer, mut adverts) = ([0; MAX_ADVERT_LEN], Vec::new());
         for _ in 0..packet_limit(self.spec.group_count) {
-            let received = match &mut self.socket {
-                AnyVrrpSocket::V4(socket) => socket.receive(&mut buffer),
-                AnyVrrpSocket::V6(socket) => socket.receive(&mut buffer),
-            };
-            let Ok(Some(packet)) = received else { break };
+            let Ok(Some(packet)) = self.socket.receive(&mut buffer) else { break };
             let Received { source, destination, ttl, marked, payload } = packet;
             let decoded = Advert::decode(payload, source, destination);
             let advert = ReceivedAdvert { source, destination, ttl, marked, decoded };
@@ -109,9 +75,6 @@ impl AdvertSocket {
 
 impl AsFd for AdvertSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        match &self.socket {
-            AnyVrrpSocket::V4(socket) => socket.as_fd(),
-            AnyVrrpSocket::V6(socket) => socket.as_fd(),
-        }
+        self.socket.as_fd()
     }
 }

@@ -14,9 +14,9 @@ use lvsmesh_kernel::{Errno, KernelError};
 use tokio::time::{Instant, sleep_until};
 
 use super::task_context::RoutedContext;
-use crate::fleet::local::watch_channel::send_if_changed;
 use crate::fleet::reports::route_announcement_status::OwnRoute;
 use crate::reconcile::RoutedRound;
+use crate::watch_channel::send_if_changed;
 
 /// Interval between renewals of the VIPs on the dummy devices. A ready VIP expires after five intervals.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);

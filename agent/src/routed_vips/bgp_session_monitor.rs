@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use super::task_context::RoutedContext;
 use super::{bird, frr};
 use crate::config::RoutingDaemon;
-use crate::fleet::local::watch_channel::send_if_changed;
 use crate::fleet::reports::route_announcement_status::OwnRoutes;
+use crate::watch_channel::send_if_changed;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);

@@ -21,10 +21,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::fleet::local::passing_servers::PassingServers;
-use crate::fleet::local::watch_channel::send_if_changed;
 use crate::fleet::sets::set_authority::SetAuthority;
 use crate::lease::Tenure;
 use crate::raft::{Applied, ProposeError, RaftHandle};
+use crate::watch_channel::send_if_changed;
 pub(crate) use observer::Observer;
 
 /// Time that the holder waits for a commit before it applies a command locally.

@@ -9,10 +9,10 @@ use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::{Effect, Group, GroupEffect, Input};
 
 use super::state::LeaseThread;
-use crate::fleet::local::watch_channel::send_if_changed;
 use crate::lease::format_vips;
 use crate::lease::status::{LeaseStatus, Tenure};
 use crate::raft::Directive;
+use crate::watch_channel::send_if_changed;
 
 /// The state before a step, against which its effects are logged and counted.
 #[derive(Clone, Copy)]
