@@ -181,12 +181,14 @@ impl LeaseThread {
         let half_lease = self.engine.lease().status(now).in_force.lease / 2;
         let young_lease = self.engine.leased_until(now).filter(|it| it.remaining(now) > half_lease);
         let previous = std::mem::replace(&mut self.timers.filter_extended_for, young_lease);
-        let is_lease_covered = young_lease.is_some() && young_lease == previous;
-        self.for_each_group(|group, context| {
-            if !(is_lease_covered && group.vip.failover_set.is_default()) {
-                group.extend_filter_deadline((now, clocks), context);
-            }
-        });
+        let is_covered = young_lease.is_some()
+            && young_lease == previous
+            && self.engine.named_sets().next().is_none();
+        if self.engine.is_holding() && !is_covered {
+            self.for_each_group(|group, context| {
+                group.extend_filter_deadline((now, clocks), context)
+            });
+        }
     }
 
     /// During shutdown, ends the loop after the RELINQUISH retransmission period, or once the lease has no timer left.

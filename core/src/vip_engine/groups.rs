@@ -19,6 +19,8 @@ pub(super) struct Groups {
     entries: BTreeMap<GroupId, Entry>,
     overview: OnceCell<Overview>,
     last_tick: Tick,
+    /// Whether every group rests.
+    are_all_resting: bool,
 }
 
 #[derive(Debug)]
@@ -140,25 +142,30 @@ impl Groups {
             .map(|(id, _)| *id)
     }
 
-    pub(super) fn insert(&mut self, id: GroupId, group: Group) {
+    fn note_change(&mut self) {
         self.overview.take();
+        self.are_all_resting = false;
+    }
+
+    pub(super) fn insert(&mut self, id: GroupId, group: Group) {
+        self.note_change();
         let entry = Entry { group: Box::new(group), overview: OnceCell::new(), is_resting: false };
         self.entries.insert(id, entry);
     }
 
     pub(super) fn remove(&mut self, id: &GroupId) {
-        self.overview.take();
+        self.note_change();
         self.entries.remove(id);
     }
 
     pub(super) fn get_mut(&mut self, id: &GroupId) -> Option<&mut Group> {
-        self.overview.take();
+        self.note_change();
         let last_tick = self.last_tick;
         self.entries.get_mut(id).map(|entry| entry.wake(last_tick))
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&GroupId, &mut Group)> {
-        self.overview.take();
+        self.note_change();
         let last_tick = self.last_tick;
         self.entries.iter_mut().map(move |(id, entry)| (id, entry.wake(last_tick)))
     }
@@ -167,11 +174,16 @@ impl Groups {
     pub(super) fn tick(&mut self, tick: Tick, mut deliver: impl FnMut(GroupId, &mut Group)) {
         let last_tick = std::mem::replace(&mut self.last_tick, tick);
         let is_repetition = tick.lease_input == last_tick.lease_input;
+        if self.are_all_resting && is_repetition {
+            return;
+        }
+        self.are_all_resting = true;
         for (id, entry) in &mut self.entries {
             if !(entry.is_resting && is_repetition) {
                 self.overview.take();
                 deliver(*id, entry.wake(last_tick));
                 entry.is_resting = entry.group.may_rest(tick);
+                self.are_all_resting &= entry.is_resting;
             }
         }
     }
