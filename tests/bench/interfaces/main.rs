@@ -57,7 +57,7 @@ struct Options {
     #[arg(long, value_name = "WORDS")]
     only: Vec<String>,
     /// How long the web UI stays open.
-    #[arg(long, default_value_t = 2)]
+    #[arg(long, default_value_t = 5)]
     seconds: u64,
     /// A sequence of commands runs up to three times, until it has taken this many milliseconds.
     #[arg(long, default_value_t = 100)]

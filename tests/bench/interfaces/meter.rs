@@ -12,7 +12,10 @@ use crate::fleet::SizedFleet;
 /// The agents count as idle again after one quiet period of this length.
 const QUIET_PERIOD: Duration = Duration::from_millis(20);
 const MAX_SETTLING_TIME: Duration = Duration::from_secs(3);
-const CALIBRATION_PERIOD: Duration = Duration::from_millis(400);
+/// Longer than the announcements after a claim, which would count as the idle share.
+const ANNOUNCEMENT_TIME: Duration = Duration::from_secs(6);
+/// Covers the agents' work that recurs every second or two.
+const CALIBRATION_PERIOD: Duration = Duration::from_secs(2);
 
 pub(crate) struct Meter {
     agents: Vec<ClockId>,
@@ -32,6 +35,7 @@ impl Meter {
         let clocks = fleet.agents[..2].iter().map(|it| clock_getcpuclockid(it.process().pid()));
         let agents = clocks.map(|clock| clock.expect("the agent runs")).collect();
         let mut meter = Self { agents, idle_share: f64::INFINITY };
+        std::thread::sleep(ANNOUNCEMENT_TIME);
         loop {
             let share = meter.share_during(CALIBRATION_PERIOD);
             if share > 0.8 * meter.idle_share {
