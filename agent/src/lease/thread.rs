@@ -186,7 +186,7 @@ impl LeaseThread {
             && self.engine.named_sets().next().is_none();
         if self.engine.is_holding() && !is_covered {
             self.for_each_group(|group, context| {
-                group.extend_filter_deadline((now, clocks), context)
+                group.extend_filter_deadline((now, clocks), context);
             });
         }
     }
