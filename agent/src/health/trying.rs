@@ -70,7 +70,10 @@ pub(crate) async fn run(
     let mut seen = BTreeSet::new();
     let queries = plan.checks(assignment).flat_map(|it| it.queries);
     let queries: Vec<&Query> = queries.filter(|it| seen.insert(*it)).collect();
-    let syns = plan.syns(assignment);
+    // A failing check and an unanswered SYN for the VIP leave no time for another failure. The SYN for a server's own
+    // address goes last, because it counts only if it is accepted, which is quick.
+    let mut syns = Vec::from_iter(plan.syns(assignment));
+    syns.sort_by_key(|it| it.to.ip() == it.server);
     let mut kinds = BTreeMap::new();
     for query in &queries {
         kinds
@@ -98,7 +101,7 @@ pub(crate) async fn run(
     });
     let probes: Vec<_> = probes.collect();
     let syns: Vec<_> = syns.collect();
-    let (results, syns) = tokio::join!(join_all(probes), join_all(syns));
+    let (results, syns) = tokio::join!(biased; join_all(probes), join_all(syns));
     let results: BTreeMap<_, _> = results.into_iter().flatten().collect();
 
     // A real server fails if one of its probes does, and passes if all do.

@@ -59,7 +59,9 @@ pools: [{{ name: web, real_servers: [{first}], check: {{ kind: http, body: rs }}
     let with_second = format!("{first}, {{ address: {}, port: 80 }}", RS_2.1);
     assert_refused(&dry_run(&[(&first, &with_second)]), &format!("but not at {VIP}"));
     let not_started = format!("{first}, {{ address: {}, port: 80 }}", GATEWAY.1);
-    assert_accepted(&dry_run(&[(&first, &not_started)]), "not accepted by");
+    let output = dry_run(&[(&first, &not_started)]);
+    assert_accepted(&output, "pool web: 1 failed");
+    assert_accepted(&output, "not accepted by");
     let add_vip =
         format!("echo 1 >/proc/sys/net/ipv4/conf/all/arp_ignore; ip address add {VIP}/32 dev lo");
     cluster.lab.run_on(RS_2.0, &add_vip);
