@@ -193,12 +193,14 @@ impl SizedFleet {
     /// Returns the document, with this VRRP priority in the first group.
     fn document(&self, health: Health, priority: u8) -> String {
         let mut text = format!("fleet: {{ name: {FLEET}, failback: never }}\nvips:\n");
+        // Named, because the baseline may have another default.
+        let attach = if self.dimension == Dimension::Groups { "address" } else { "responder" };
         for index in 0..self.group_count() {
             let (link, vrid) = (index / GROUPS_PER_INTERFACE, index % GROUPS_PER_INTERFACE + 1);
             let (address, priority) =
                 (host("198.18", index), if index == 0 { priority } else { 200 });
             text += &format!(
-                "- {{ name: g{index}, addresses: [{address}], interface: eth{link}, \
+                "- {{ name: g{index}, addresses: [{address}], interface: eth{link}, attach: {attach}, \
                  vrrp: {{ vrid: {vrid}, priority: {priority} }} }}\n"
             );
         }
