@@ -62,6 +62,9 @@ struct Options {
     /// A sequence of commands runs up to three times, until it has taken this many milliseconds.
     #[arg(long, default_value_t = 100)]
     repeat_ms: u64,
+    /// Take the mean of this many runs instead. The least time is too low where the idle share is large and uneven.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..))]
+    mean_of: Option<u8>,
 }
 
 impl Options {
@@ -94,10 +97,16 @@ impl Row {
     }
 }
 
-/// Returns the least of each cost in up to [`MAX_RUNS`] runs, or its first failure.
-fn least(options: &Options, mut run: impl FnMut() -> Vec<Cost>) -> Vec<Cost> {
+/// Returns the least of each cost in up to [`MAX_RUNS`] runs, or with `--mean-of` its mean, or its first failure.
+fn repeat(options: &Options, mut run: impl FnMut() -> Vec<Cost>) -> Vec<Cost> {
     let repeat_until = Instant::now() + Duration::from_millis(options.repeat_ms);
     let mut costs = run();
+    if let Some(runs) = options.mean_of {
+        for _ in 1..runs {
+            costs = costs.into_iter().zip(run()).map(|(sum, new)| Ok(sum? + new?)).collect();
+        }
+        return costs.into_iter().map(|sum| Ok(sum? / f64::from(runs))).collect();
+    }
     for _ in (1..MAX_RUNS).take_while(|_| Instant::now() < repeat_until) {
         costs = costs.into_iter().zip(run()).map(|(old, new)| Ok(old?.min(new?))).collect();
     }
@@ -108,17 +117,18 @@ fn measure(options: &Options, fleet: &SizedFleet) -> Vec<(&'static str, Cost)> {
     let clients = Clients { fleet, meter: Meter::calibrate(fleet) };
     let mut costs = Vec::new();
     if options.selects(METRICS) {
-        costs.push((METRICS, least(options, || vec![clients.scrape_metrics()]).remove(0)));
+        costs.push((METRICS, repeat(options, || vec![clients.scrape_metrics()]).remove(0)));
     }
     if options.selects(SNMP) {
-        costs.push((SNMP, least(options, || vec![clients.sample_snmp()]).remove(0)));
+        costs.push((SNMP, repeat(options, || vec![clients.sample_snmp()]).remove(0)));
     }
     if options.selects(WEB_UI) {
         costs.push((WEB_UI, clients.watch_web_ui(Duration::from_secs(options.seconds))));
     }
     for (need, lines) in SEQUENCES {
         if fleet.offers(*need) && lines.iter().any(|line| options.selects(line)) {
-            costs.extend(lines.iter().copied().zip(least(options, || clients.run_sequence(lines))));
+            costs
+                .extend(lines.iter().copied().zip(repeat(options, || clients.run_sequence(lines))));
         }
     }
     costs
