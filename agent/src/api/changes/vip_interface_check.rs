@@ -116,7 +116,8 @@ fn format_missing_interfaces(
             let verb = if names.len() == 1 { "has" } else { "have" };
             warnings.extend((!names.is_empty()).then(|| {
                 format!(
-                    "vips[{index}].{key}: {} {verb} no interface `{interface}` and cannot {purpose} until there is one",
+                    "vips[{index}].{key}: {} {verb} no interface `{interface}` and cannot {purpose}; \
+                     choose one that `ip link` lists there, or map the name in `interfaces` of agent.toml",
                     names.join(", ")
                 )
             }));
@@ -162,6 +163,7 @@ mod tests {
         let lines = warnings_for(report_with(&["lo"]), report_with(&[&interface]));
         let start = format!("vips[0].interface: lvs-1 has no interface `{interface}`");
         assert!(lines.len() == 1 && lines[0].starts_with(&start), "{lines:?}");
+        assert!(lines[0].ends_with("or map the name in `interfaces` of agent.toml"), "{lines:?}");
 
         let mut restricted = reference_document();
         restricted.vips[0].directors = vec!["lvs-2".into()];
