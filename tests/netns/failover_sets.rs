@@ -3,6 +3,7 @@
 mod commands;
 mod failures;
 mod guide;
+mod join;
 mod pair;
 mod scene;
 mod upgrade;
