@@ -144,3 +144,29 @@ fn all_starts_again_after_any_change() {
         assert_eq!(resume_after("exit 1", change), expected, "{change}");
     }
 }
+
+#[test]
+fn silent_job_with_a_low_priority_times_out_unless_compilers_or_fleets_starve_it() {
+    for (priority, other_job, is_stopped) in [
+        (15, "need-quick", false),
+        (15, "waiting", false),
+        (15, "late", false),
+        (15, "simulating", true),
+        (0, "late", true),
+    ] {
+        let script = format!(
+            r#". "$0"/tests/runner/jobs
+            logs=$PWD timeout=100 steps_started_at=0 compilers=' need-quick '
+            say() {{ echo "$@"; }}
+            trap 'stop_jobs || true' EXIT
+            add_job kernel0 {priority} '' sh -c 'echo started; sleep 60'
+            start_job kernel0
+            timeout 60 sh -c 'until grep -qs started kernel0.log; do sleep 0.1; done'
+            queue=({other_job})
+            stop_silent_jobs; SECONDS=$((SECONDS + timeout)); stop_silent_jobs"#
+        );
+        let (code, output) = run_script(&[], &script);
+        assert_eq!(code, Some(0), "{output}");
+        assert_eq!(output.contains("timeout: no result"), is_stopped, "{other_job}: {output}");
+    }
+}
