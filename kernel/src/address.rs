@@ -4,6 +4,7 @@ mod events;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
@@ -13,15 +14,17 @@ use futures_util::StreamExt;
 use lvsmesh_core::kernel_diff::Address;
 use lvsmesh_core::kernel_diff::forwarding::DUMMY;
 use netlink_packet_core::{
-    NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
+    NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_EXCL, NLM_F_REQUEST,
+    NetlinkMessage, NetlinkPayload,
 };
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::{
     AddressAttribute, AddressHeaderFlags, AddressMessage, AddressProtocol, AddressScope,
 };
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage, State};
-use rtnetlink::proto::NetlinkProtoError;
-use rtnetlink::{AddressMessageBuilder, Handle};
+use netlink_sys::SocketAddr;
+use rtnetlink::AddressMessageBuilder;
+use rtnetlink::proto::{ConnectionHandle, NetlinkProtoError};
 use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
@@ -66,7 +69,9 @@ impl Link {
 /// Must be opened inside a tokio runtime. Dropping the connection aborts its task.
 #[derive(Debug)]
 pub struct Addresses {
-    handle: Handle,
+    /// Not `rtnetlink::Handle`, which stops reading a dump when it is interrupted. The kernel would then refuse the
+    /// next attempt with `EBUSY`, and the connection would log each remaining message.
+    handle: ConnectionHandle<RouteNetlinkMessage>,
     connection_task: JoinHandle<Result<(), NetlinkProtoError>>,
     /// Socket for ioctls in the connection's network namespace.
     ioctl_socket: UnixDatagram,
@@ -87,8 +92,10 @@ impl Addresses {
     ///
     /// If the process has no file descriptors left.
     pub fn open() -> Result<Self, KernelError> {
-        let (connection, handle, _) = rtnetlink::new_connection()
-            .map_err(|error| KernelError::from_io("open", "a route netlink socket", &error))?;
+        let (connection, handle, _) = rtnetlink::proto::new_connection(libc::NETLINK_ROUTE)
+            .map_err(|error| {
+                KernelError::from_io("open", "a route netlink socket", &io::Error::other(error))
+            })?;
         let link_socket = netlink_sys::Socket::new(libc::NETLINK_ROUTE)
             .map_err(|error| KernelError::from_io("open", "a route netlink socket", &error))?;
         let link_socket = Arc::new(Mutex::new(link_socket));
@@ -317,31 +324,41 @@ impl Addresses {
     ) -> Result<Option<Vec<RouteNetlinkMessage>>, KernelError> {
         let mut message = NetlinkMessage::from(request);
         message.header.flags = flags;
-        let failure = |error: rtnetlink::Error| KernelError::Malformed {
+        let failure = |error: NetlinkProtoError| KernelError::Malformed {
             operation,
             object: object.into(),
             detail: error.to_string(),
         };
-        let stream = self.handle.request(message).map_err(failure)?;
+        let stream = self.handle.request(message, SocketAddr::new(0, 0)).map_err(failure)?;
         let Ok(responses) = timeout(TIMEOUT, stream.collect::<Vec<_>>()).await else {
             return Err(KernelError::timed_out(operation, object));
         };
+        let refusal = |code: i32| KernelError::refused(operation, object, Errno::from_raw(-code));
         let mut messages = Vec::new();
         for response in responses {
-            match response.map(|it| it.payload) {
-                Ok(NetlinkPayload::InnerMessage(message)) => messages.push(message),
-                Ok(NetlinkPayload::Error(error)) | Err(rtnetlink::Error::NetlinkError(error)) => {
-                    let errno = Errno::from_raw(-error.code);
-                    return Err(KernelError::refused(operation, object, errno));
-                }
-                Err(rtnetlink::Error::IncompleteDump) if flags & NLM_F_ACK == 0 => return Ok(None),
+            let response = match response {
+                Ok(response) => response,
                 // One object of an unknown kind must not hide the others. An unreadable error is no success.
-                Err(rtnetlink::Error::NetlinkProtoError(NetlinkProtoError::MalformedMessage {
-                    header,
-                    ..
-                })) if i32::from(header.message_type) != libc::NLMSG_ERROR => {}
-                Ok(_) => {}
+                Err(NetlinkProtoError::MalformedMessage { header, .. })
+                    if i32::from(header.message_type) != libc::NLMSG_ERROR =>
+                {
+                    continue;
+                }
                 Err(error) => return Err(failure(error)),
+            };
+            if response.header.flags & NLM_F_DUMP_INTR != 0 {
+                return Ok(None);
+            }
+            if let NetlinkPayload::Error(error) = &response.payload {
+                return Err(refusal(error.code));
+            }
+            if let NetlinkPayload::Done(done) = &response.payload
+                && let Some(code @ ..0) = done.code
+            {
+                return Err(refusal(code));
+            }
+            if let NetlinkPayload::InnerMessage(message) = response.payload {
+                messages.push(message);
             }
         }
         Ok(Some(messages))

@@ -1,11 +1,15 @@
 //! Addresses and sysctls.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::time::Duration;
 
 use lvsmesh_core::kernel_diff::{Action, Address, HostAction, Sysctl};
+use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::fake::FakeKernel;
-use lvsmesh_kernel::{Errno, Kernel, Linux, Scope, sysctl};
+use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
+use lvsmesh_kernel::{Errno, Kernel, KernelError, Linux, Scope, sysctl};
 
 use crate::{assert_fails_with, namespace, perform_all};
 
@@ -22,6 +26,47 @@ fn linux_addresses_are_added_listed_and_removed() {
             crate::stores_address_marks(),
         )
         .await;
+    });
+}
+
+/// The kernel refuses a new dump with `EBUSY` until the interrupted one has been read to its end.
+#[test]
+fn linux_interrupted_dump_of_addresses_is_repeated() {
+    const COUNT: u32 = 2_000;
+    let on_loopback = |number: u32| {
+        let address = Ipv4Addr::from_bits(Ipv4Addr::new(198, 18, 0, 0).to_bits() + number);
+        PreparedAddress::new(1, address, Duration::from_hours(1))
+    };
+    namespace::run(move || async move {
+        let mut socket = RouteSocket::open().unwrap();
+        (1..=COUNT).for_each(|number| socket.claim(&mut on_loopback(number)).unwrap());
+        let addresses = Arc::new(Addresses::open().unwrap());
+        let permanent = addresses.addresses().await.unwrap();
+        assert!(permanent.len() > COUNT as usize);
+
+        // As in the agent, the caller is a task, which can run before the connection has read the whole dump.
+        let (caller, expected) = (Arc::clone(&addresses), permanent.clone());
+        let listing = tokio::spawn(async move {
+            for _ in 0..3 {
+                match caller.addresses().await {
+                    Ok(listed) => assert!(listed.is_superset(&expected)),
+                    Err(error) => {
+                        assert!(matches!(error, KernelError::Unsteady { .. }), "{error:?}")
+                    }
+                }
+            }
+        });
+        let listing_state = listing.abort_handle();
+        let interrupter = tokio::task::spawn_blocking(move || {
+            let mut address = on_loopback(COUNT + 1);
+            while !listing_state.is_finished() {
+                socket.claim(&mut address).unwrap();
+                socket.release(&mut address).unwrap();
+            }
+        });
+        listing.await.unwrap();
+        interrupter.await.unwrap();
+        assert_eq!(addresses.addresses().await.unwrap(), permanent);
     });
 }
 
