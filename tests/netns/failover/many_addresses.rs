@@ -12,13 +12,15 @@ use nix::sys::signal::Signal;
 const DIRECTORS: [&str; 2] = [LVS_1.0, LVS_2.0];
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Records for each of 19 groups that becomes master whether the machine has its last address, as 1 or 0.
+/// Records for each of 19 groups that becomes master whether a program can bind to its last address, as 1 or 0. An IPv6
+/// address's local route would not show that, because the kernel adds the route after it has acknowledged the address.
 const CHECK_LAST_ADDRESS: &str = r#"[notify]
 command = ['/bin/sh', '-c', """
 [ $2 = MASTER ] || exit 0
 last=$((${1#g} < 19 ? ${1#g} * 220 : 4000))
-for address in 198.18.$((last / 256)).$((last % 256)) fd00:18::1:$(printf %x $last); do ip route get $address; done 2>&1 |
-  grep -c ^local >>{directory}/notify-calls
+can_bind() { /usr/bin/python3 -S -c "import _socket as s; s.socket(s.$1).bind(('$2', 0))" 2>/dev/null; }
+if can_bind AF_INET 198.18.$((last / 256)).$((last % 256)) || can_bind AF_INET6 fd00:18::1:$(printf %x $last)
+then echo 1; else echo 0; fi >>{directory}/notify-calls
 """]
 "#;
 
