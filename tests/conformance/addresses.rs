@@ -51,7 +51,7 @@ fn linux_interrupted_dump_of_addresses_is_repeated() {
                 match caller.addresses().await {
                     Ok(listed) => assert!(listed.is_superset(&expected)),
                     Err(error) => {
-                        assert!(matches!(error, KernelError::Unsteady { .. }), "{error:?}")
+                        assert!(matches!(error, KernelError::Unsteady { .. }), "{error:?}");
                     }
                 }
             }
