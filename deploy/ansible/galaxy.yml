@@ -1,7 +1,7 @@
 ---
 namespace: lvsmesh
 name: fleet
-version: 0.10.0
+version: 0.11.0
 readme: README.md
 description: Installs, upgrades and configures an lvsmesh fleet
 authors: [lvsmesh maintainers]
