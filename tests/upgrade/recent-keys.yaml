@@ -1,8 +1,8 @@
-# Keys of the previous release that deploy/examples does not use. tests/upgrade/record adds them to the history.
+# Keys of recent releases that deploy/examples does not use. tests/upgrade/record adds them to the history.
 fleet:
   name: reference
   no_quorum: auto
-  ipvs: { notrack: true, sysctls: { values: [{ name: est_nice, value: 5 }] } }
+  ipvs: { notrack: true, connections: auto, ip_forward: all, sysctls: { values: [{ name: est_nice, value: 5 }] } }
 vips:
   - name: web
     addresses: [192.168.3.100]
@@ -29,5 +29,11 @@ pools:
     check: { kind: tcp }
     suspect: false
     real_servers: [{ address: 10.0.0.3, port: 80 }]
+  - name: shared
+    check: { kind: tcp, port: 80 }
+    new_servers: auto
+    real_servers: [{ address: 192.168.3.3, port: 0 }]
 services:
+  - { name: mail, vip: db, port: 25, pool: shared }
+  - { name: submission, vip: db, port: 587, pool: shared }
   - { name: web, vip: web, port: 80, forwarding: nat, source_nat: true, pool: web }

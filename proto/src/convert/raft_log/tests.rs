@@ -1,5 +1,6 @@
 mod history_size;
 mod recorded_logs;
+mod recorder;
 mod replay;
 
 use std::net::{IpAddr, SocketAddr};
