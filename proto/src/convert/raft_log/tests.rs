@@ -1,6 +1,5 @@
 mod history_size;
 mod recorded_logs;
-mod recorder;
 mod replay;
 
 use std::net::{IpAddr, SocketAddr};

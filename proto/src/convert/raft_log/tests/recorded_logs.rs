@@ -14,32 +14,32 @@ const LOGS: [(&[&str], u32); 2] = [
 ];
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct RecordedLog {
+struct RecordedLog {
     /// The state before the first entry.
     #[prost(bytes, tag = "1")]
-    pub(super) snapshot: Vec<u8>,
+    snapshot: Vec<u8>,
     #[prost(message, repeated, tag = "2")]
-    pub(super) entries: Vec<RecordedEntry>,
+    entries: Vec<RecordedEntry>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct RecordedEntry {
+struct RecordedEntry {
     #[prost(bytes, tag = "1")]
-    pub(super) data: Vec<u8>,
+    data: Vec<u8>,
     /// The result of [`hash_state`] after the entry.
     #[prost(fixed64, repeated, tag = "2")]
-    pub(super) hashes: Vec<u64>,
+    hashes: Vec<u64>,
     /// The result of [`last_changes`] after the entry.
     #[prost(string, tag = "3")]
-    pub(super) changes: String,
+    changes: String,
 }
 
-pub(super) fn log_path(name: &str) -> String {
+fn log_path(name: &str) -> String {
     format!("{}/../tests/upgrade/logs/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
 /// Returns the history's text for the current revision, which the hashes do not cover.
-pub(super) fn last_changes(state: &State) -> String {
+fn last_changes(state: &State) -> String {
     state.history().summaries().next_back().map(|it| it.changes.join("\n")).unwrap_or_default()
 }
 
