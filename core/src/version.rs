@@ -8,7 +8,7 @@
 //! up to that level. Anything newer is a [`Feature`].
 
 /// The feature level of this release, and the cluster version of a fleet that it creates.
-pub const LEVEL: u32 = 11;
+pub const LEVEL: u32 = 12;
 
 /// The feature level of the previous release, which is the oldest that can run beside this one.
 pub const OLDEST: u32 = 10;
@@ -49,8 +49,14 @@ impl Feature {
     pub const SHARED_POOLS: Self = Self::new(11, "one pool for services on several ports");
     pub const REMOVAL_DRAIN: Self =
         Self::new(11, "removed real servers that keep their connections while they drain");
+    pub const ENOUGH_SERVERS: Self =
+        Self::new(12, "new real servers that do not wait while their pool needs them");
+    pub const PERSISTENT_DRAIN: Self =
+        Self::new(12, "removed real servers that drain in persistent TCP services too");
+    pub const CROWDED_HASH_TABLES: Self =
+        Self::new(12, "`mh` tables that work with many drained servers, and with the largest pools");
 
-    pub const ALL: [Self; 12] = [
+    pub const ALL: &[Self] = &[
         Self::NARROW_FORWARDING,
         Self::VIEWER_BY_DEFAULT,
         Self::CHECKED_NEW_SERVERS,
@@ -63,6 +69,9 @@ impl Feature {
         Self::LARGE_ADVERTS,
         Self::SHARED_POOLS,
         Self::REMOVAL_DRAIN,
+        Self::ENOUGH_SERVERS,
+        Self::PERSISTENT_DRAIN,
+        Self::CROWDED_HASH_TABLES,
     ];
 
     /// # Panics

@@ -166,7 +166,7 @@ func main() {
 	}
 	control := agents[0]
 	// The feature level of the .proto files. Without it, the agent refuses to change the document.
-	unlimited := metadata.AppendToOutgoingContext(context.Background(), "lvsmesh-level", "11")
+	unlimited := metadata.AppendToOutgoingContext(context.Background(), "lvsmesh-level", "12")
 	ctx, cancel := context.WithTimeout(unlimited, 5*time.Minute)
 	defer cancel()
 

@@ -14,7 +14,7 @@ from lvsmesh.v1.control_pb2_grpc import ControlStub
 
 USAGE = "usage: client.py CREDENTIALS AGENT[,AGENT]... status | drain NODE | weight POOL ADDRESS WEIGHT | events"
 # The feature level of the .proto files. Without it, the agent refuses to change the document.
-METADATA = [("lvsmesh-level", "11")]
+METADATA = [("lvsmesh-level", "12")]
 CALL_SECONDS = 10
 WAIT_SECONDS = 300
 
