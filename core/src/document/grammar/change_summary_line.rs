@@ -8,11 +8,12 @@
 //! LIST[/NAME]: DETAIL[; DETAIL]...
 //! ```
 //!
-//! A detail about one real server begins with `real server ADDRESS:PORT`. The rest of a detail is free text that is
-//! never parsed.
+//! A detail about one real server begins with `real server ADDRESS:PORT`. It goes on with `added` or `removed`, or else
+//! with free text that is never parsed.
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// Prefix of a change description that concerns one real server.
 pub(crate) const REAL_SERVER_PREFIX: &str = "real server";
@@ -52,6 +53,11 @@ impl<'a> Detail<'a> {
     pub fn real_server(self) -> Option<SocketAddr> {
         self.0.strip_prefix(REAL_SERVER_PREFIX)?.split_whitespace().next()?.parse().ok()
     }
+
+    /// Returns the real server, if the detail has only its address and `verb`.
+    fn real_server_with(self, verb: &str) -> Option<SocketAddr> {
+        self.0.strip_prefix(REAL_SERVER_PREFIX)?.strip_suffix(verb)?.trim().parse().ok()
+    }
 }
 
 impl<'a> Change<'a> {
@@ -67,6 +73,39 @@ impl<'a> Change<'a> {
             details => Effect::Modified(details.split("; ").map(Detail).collect()),
         };
         Some(Self { list, name, effect })
+    }
+
+    /// Returns the line for display, with a count in place of the real servers whose port has changed to or from 0. The
+    /// stored line lists each of them as removed and added. Returns `None` if there are none.
+    #[must_use]
+    pub fn with_merged_port_changes(&self) -> Option<String> {
+        let Effect::Modified(details) = &self.effect else { return None };
+        let ports = |verb| -> BTreeMap<IpAddr, u16> {
+            let servers = details.iter().filter_map(|detail| detail.real_server_with(verb));
+            servers.map(|server| (server.ip(), server.port())).collect()
+        };
+        let [removed, added] = ["removed", "added"].map(ports);
+        let port_change = |server: SocketAddr| {
+            let change = [*removed.get(&server.ip())?, *added.get(&server.ip())?];
+            (change.contains(&0) && change.contains(&server.port())).then_some(change)
+        };
+        let mut counts = BTreeMap::<[u16; 2], usize>::new();
+        let mut others = Vec::new();
+        for detail in details {
+            if let Some(change) = detail.real_server_with("added").and_then(port_change) {
+                *counts.entry(change).or_default() += 1;
+            } else if detail.real_server_with("removed").and_then(port_change).is_none() {
+                others.push(*detail);
+            }
+        }
+        let describe = |([from, to], count): ([u16; 2], usize)| {
+            let plural = if count == 1 { "" } else { "s" };
+            format!("port {from} -> {to} for {count} real server{plural}")
+        };
+        let merged: Vec<String> = counts.into_iter().map(describe).collect();
+        let details = merged.iter().map(|text| Detail(text)).chain(others).collect();
+        let change = Change { list: self.list, name: self.name, effect: Effect::Modified(details) };
+        (!merged.is_empty()).then(|| change.to_string())
     }
 }
 
@@ -90,6 +129,21 @@ impl fmt::Display for Change<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn port_changes_to_or_from_0_are_counted_and_replacements_stay() {
+        let merged = |details: &[&str]| {
+            let details: Vec<_> = details.iter().map(|it| format!("real server {it}")).collect();
+            Change::parse(&format!("pools/web: {}", details.join("; ")))?.with_merged_port_changes()
+        };
+        let to_0 = ["[::2]:80 removed", "10.0.0.3:80 removed", "[::2]:0 added", "10.0.0.3:0 added"];
+        assert_eq!(merged(&to_0).unwrap(), "pools/web: port 80 -> 0 for 2 real servers");
+        assert_eq!(
+            merged(&["10.0.0.3:0 removed", "10.0.0.3:80 added", "10.0.0.4:80 added"]).unwrap(),
+            "pools/web: port 0 -> 80 for 1 real server; real server 10.0.0.4:80 added"
+        );
+        assert_eq!(merged(&["10.0.0.3:80 removed", "10.0.0.3:81 added"]), None);
+    }
 
     #[test]
     fn stored_change_lines_round_trip() {
