@@ -5,11 +5,12 @@
 //! |---|---|---|
 //! | `/`, `/page.js` and other assets | nothing | Static files, the same for every fleet |
 //! | `/login` | a login token | Consumes the token and sets a session cookie |
-//! | `/stream` | a session cookie | Fleet status, traffic and events, as server-sent events |
+//! | `/stream/BUILD` | a session cookie | Fleet status, traffic and events, as server-sent events. `/` has the path |
 //! | `/then?at=MS` | a session cookie | What was recorded about a past time |
 //! | `/checks?pool=NAME&server=ADDRESS:PORT` | a session cookie | The latest results of a real server's health checks |
 
 mod access_control;
+mod assets;
 pub(crate) mod certificate;
 mod check_results;
 mod downtime;
@@ -25,10 +26,10 @@ use std::time::Instant;
 pub use view_model::fleet_json;
 
 use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
+use axum::extract::{DefaultBodyLimit, Query, Request, State};
 use axum::http::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, REFERRER_POLICY, RETRY_AFTER,
-    SET_COOKIE, X_CONTENT_TYPE_OPTIONS,
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, HOST, REFERRER_POLICY, RETRY_AFTER, SET_COOKIE,
+    X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
@@ -38,21 +39,17 @@ use axum::{Extension, Json, Router};
 use lvsmesh_kernel::clock::unix_ms;
 use serde::Deserialize;
 
+use access_control::UiState;
 pub(crate) use access_control::WebUi;
-use access_control::{SESSION_COOKIE, UiState};
 pub(crate) use listener::serve;
 
 use super::status::watch_limit::WatchLimit;
 use super::status::{traffic, watch};
 
-/// Content Security Policy: only resources from this agent, and no inline scripts or styles.
-const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+/// Content Security Policy: only resources from this agent, no inline scripts or styles, and only inline images.
+const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 /// Maximum request body size, enough for any login token.
 const MAX_BODY_LEN: usize = 256;
-
-const HTML: &str = "text/html; charset=utf-8";
-const SCRIPT: &str = "text/javascript; charset=utf-8";
-const STYLE: &str = "text/css; charset=utf-8";
 
 /// The source address of a request.
 #[derive(Clone, Copy, Debug)]
@@ -62,27 +59,13 @@ fn router(ui: WebUi) -> Router {
     let status_cache = watch::StatusCache::default();
     let traffic_cache = traffic::TrafficCache::new(status_cache.clone());
     let ui_state = UiState { ui, status_cache, traffic_cache, watch_limit: WatchLimit::default() };
-    let static_file = |content_type: &'static str, text: &'static str| {
-        get(([(CONTENT_TYPE, content_type)], text))
-    };
     Router::new()
-        .route("/stream", get(event_stream::get_event_stream))
+        .route(&assets::stream_path(), get(event_stream::get_event_stream))
         .route("/then", get(get_past_status))
         .route("/checks", get(check_results::get_check_results))
         .route("/who", get(get_current_user))
         .route("/login", post(login))
-        .route("/", static_file(HTML, include_str!("ui/assets/page.html")))
-        .route("/page.css", static_file(STYLE, include_str!("ui/assets/page.css")))
-        .route("/page.js", static_file(SCRIPT, include_str!("ui/assets/page.js")))
-        .route("/details.js", static_file(SCRIPT, include_str!("ui/assets/details.js")))
-        .route("/directors.js", static_file(SCRIPT, include_str!("ui/assets/directors.js")))
-        .route("/summary.js", static_file(SCRIPT, include_str!("ui/assets/summary.js")))
-        .route("/filter.js", static_file(SCRIPT, include_str!("ui/assets/filter.js")))
-        .route("/servers.js", static_file(SCRIPT, include_str!("ui/assets/servers.js")))
-        .route("/flow.js", static_file(SCRIPT, include_str!("ui/assets/flow.js")))
-        .route("/time.js", static_file(SCRIPT, include_str!("ui/assets/time.js")))
-        .route("/words.js", static_file(SCRIPT, include_str!("ui/assets/words.js")))
-        .route("/{icon}", get(get_icon))
+        .merge(assets::router())
         .layer(DefaultBodyLimit::max(MAX_BODY_LEN))
         .layer(from_fn_with_state(ui_state.clone(), security_middleware))
         .with_state(ui_state)
@@ -164,9 +147,10 @@ async fn login(
     ui_state.ui.login_rate_limiter.forgive(from);
     tracing::info!(who = session.name, %from, "web UI login");
     let max_age_secs = session.end_ms.saturating_sub(unix_ms()) / 1000;
+    let cookie_name = sessions.cookie_name();
     let cookie_value = sessions.sign_cookie(&session);
     let cookie = format!(
-        "{SESSION_COOKIE}={cookie_value}; Path=/; Max-Age={max_age_secs}; Secure; HttpOnly; SameSite=Strict"
+        "{cookie_name}={cookie_value}; Path=/; Max-Age={max_age_secs}; Secure; HttpOnly; SameSite=Strict"
     );
     (StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response()
 }
@@ -191,21 +175,6 @@ async fn get_past_status(
         return (StatusCode::NOT_FOUND, "No history is available for that time.").into_response();
     };
     Json(past_view::past_json(&past, &ui_state.ui.fleet.identity.name, at)).into_response()
-}
-
-/// Serves the favicon, a disc whose colour shows the fleet's health.
-async fn get_icon(Path(name): Path<String>) -> Response {
-    let colour = match name.as_str() {
-        "good.svg" => "#2f8f5b",
-        "odd.svg" => "#d58512",
-        "bad.svg" => "#c9352b",
-        "unknown.svg" => "#8a9299",
-        _ => return StatusCode::NOT_FOUND.into_response(),
-    };
-    let disc = format!(
-        r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16"><circle cx="8" cy="8" r="7" fill="{colour}"/></svg>"#
-    );
-    ([(CONTENT_TYPE, "image/svg+xml")], disc).into_response()
 }
 
 #[cfg(test)]

@@ -32,8 +32,15 @@ const FIND_HEALTHY_ELEMENTS: &str = "
 /// A key for [`Browser::press`].
 #[derive(Clone, Copy, Debug)]
 pub enum Key {
+    ArrowLeft,
     Enter,
     Escape,
+}
+
+/// Returns the path of the event stream that the web UI's HTML names.
+#[must_use]
+pub fn stream_path(html: &str) -> Option<&str> {
+    Some(html.split_once("data-stream=\"")?.1.split_once('"')?.0)
 }
 
 /// Chromium on a machine of a lab, with one tab.
@@ -115,6 +122,7 @@ impl Browser {
     pub fn press(&self, key: Key) {
         // WebDriver's code points for these keys.
         let code = match key {
+            Key::ArrowLeft => "\u{e012}",
             Key::Enter => "\u{e007}",
             Key::Escape => "\u{e00c}",
         };

@@ -5,17 +5,13 @@ use axum::http::header::COOKIE;
 use lvsmesh_kernel::clock::unix_ms;
 use tokio_util::sync::CancellationToken;
 
-use super::sessions::Session;
-use super::sessions::Sessions;
+use super::sessions::{COOKIE_PREFIX, Session, Sessions};
 use crate::fleet::handle::FleetHandle;
 use crate::health::last_checks::LastChecks;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::watch_limit::WatchLimit;
 use crate::status::{traffic, watch};
 use crate::transport::rate_limit::RateLimiter;
-
-/// Name of the session cookie. The `__Host-` prefix restricts it to this host and to TLS.
-pub(super) const SESSION_COOKIE: &str = "__Host-lvsmesh";
 
 /// The agent's handles that the web UI uses.
 #[derive(Clone, Debug)]
@@ -48,10 +44,12 @@ impl UiState {
             return Some(anonymous_session());
         }
         let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-        let mut pairs =
-            cookies.flat_map(|line| line.split(';')).filter_map(|it| it.split_once('='));
-        let (_, cookie_value) = pairs.find(|(name, _)| name.trim() == SESSION_COOKIE)?;
-        sessions.verify_cookie(cookie_value.trim()).filter(|session| self.is_session_valid(session))
+        let pairs = cookies.flat_map(|line| line.split(';')).filter_map(|it| it.split_once('='));
+        // The signature identifies this node's cookie, so a session outlasts a change of the cookie's name.
+        pairs
+            .filter(|(name, _)| name.trim().starts_with(COOKIE_PREFIX))
+            .filter_map(|(_, value)| sessions.verify_cookie(value.trim()))
+            .find(|session| self.is_session_valid(session))
     }
 
     pub(super) fn is_session_valid(&self, session: &Session) -> bool {

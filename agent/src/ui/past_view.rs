@@ -136,7 +136,10 @@ fn service_json(
         Some(event) => ("degraded", event.reason.as_str()),
         None => (UNKNOWN, ""),
     };
-    let servers = past.real_servers(pool, &service.name);
+    let mut servers = past.real_servers(pool, &service.name);
+    let sorry_servers =
+        pools.tiers(service).skip(1).flat_map(|sorry| past.real_servers(sorry, &service.name));
+    servers.extend(sorry_servers.filter(|it| it.condition.is_some()));
     Some(json!({
         "name": service.name,
         "vip": service.vip,

@@ -23,6 +23,8 @@ pub(crate) const LOGIN_TOKEN_LIFETIME: Duration = Duration::from_secs(600);
 /// Maximum number of unused login tokens. Legitimate use stays far below this.
 const MAX_LOGIN_TOKENS: usize = 100;
 const MAX_COOKIE_LEN: usize = 1000;
+/// Start of the name of every session cookie. `__Host-` restricts a cookie to its host and to TLS.
+pub(super) const COOKIE_PREFIX: &str = "__Host-lvsmesh";
 
 /// A logged-in browser.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,6 +131,14 @@ impl Sessions {
         let mut tokens = self.login_tokens.lock().unwrap_or_else(PoisonError::into_inner);
         let (expires_at, session) = tokens.remove(&digest)?;
         (now < expires_at).then_some(session)
+    }
+
+    /// Returns the name of this node's cookie. Each node of each fleet has its own, because browsers share cookies
+    /// between the ports of a host, such as SSH tunnels to several nodes.
+    #[must_use]
+    pub(crate) fn cookie_name(&self) -> String {
+        let tag = self.cookie_hmac(b"cookie name").finalize().into_bytes();
+        format!("{COOKIE_PREFIX}-{}", HEXLOWER.encode(&tag[..6]))
     }
 
     /// Returns the signed cookie value for `session`.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use lvsmesh_core::command::{RevisionSummary, Verdict};
+use lvsmesh_core::document::Change;
 use lvsmesh_core::document::secrets::{redact_change, redact_revision_message};
 use lvsmesh_core::events::Event;
 use lvsmesh_core::health::service_health::Level;
@@ -24,6 +25,9 @@ use super::downtime::Outages;
 const MAX_LISTED_CHANGES: usize = 5;
 /// The state of a real server that an override forces down. The status counts it as drained.
 pub(super) const FORCED_DOWN: &str = "forced-down";
+/// The state of a real server that gets new connections although it fails its health check. The status counts it as
+/// serving.
+const FAILING: &str = "failing";
 
 /// Returns the fleet's status at time `now`, without traffic.
 #[must_use]
@@ -112,15 +116,19 @@ fn awaits_takeover(status: &StatusResponse) -> bool {
 
 /// Returns the first changes of a revision, and a last line that counts the rest.
 fn listed_changes(revision: &RevisionSummary) -> Vec<String> {
+    let describe = |line: &String| {
+        let line = redact_change(line);
+        Change::parse(&line).and_then(|it| it.with_merged_port_changes()).unwrap_or(line)
+    };
     let mut lines: Vec<String> =
-        revision.changes.iter().take(MAX_LISTED_CHANGES).map(|line| redact_change(line)).collect();
+        revision.changes.iter().take(MAX_LISTED_CHANGES).map(describe).collect();
     let rest = revision.changes.len() - lines.len();
     lines.extend((rest > 0).then(|| format!("and {rest} more: see `lvsctl history`")));
     lines
 }
 
 /// Adds to each service of [`fleet_json`] what the status lacks: its pool, whether its pools have health checks,
-/// the downtime of its real servers, and which of them are forced down.
+/// the downtime of its real servers, and which of them are forced down, or serve although they fail.
 pub(super) fn add_pool_details(fleet: &mut Value, status: &StatusResponse, state: &State) {
     let document = state.declared_document();
     let (pools, outages) = (PoolIndex::new(document), Outages::new(state));
@@ -129,9 +137,8 @@ pub(super) fn add_pool_details(fleet: &mut Value, status: &StatusResponse, state
     let shown = fleet["services"].as_array_mut().into_iter().flatten();
     for (json, service) in shown.zip(&status.services) {
         let Some(own_pool) = pool_names.get(service.name.as_str()) else { continue };
-        let active_sorry = service.sorry.iter().find(|sorry| !sorry.reason.is_empty());
         let tiers = std::iter::once((*own_pool, &service.real_servers))
-            .chain(active_sorry.map(|it| (it.pool.as_str(), &it.real_servers)));
+            .chain(service.sorry.iter().map(|it| (it.pool.as_str(), &it.real_servers)));
         let mut rows = json["servers"].as_array_mut().into_iter().flatten();
         let mut details = Vec::new();
         for (pool, servers) in tiers {
@@ -140,6 +147,8 @@ pub(super) fn add_pool_details(fleet: &mut Value, status: &StatusResponse, state
             for (server, row) in servers.iter().zip(rows.by_ref().filter_map(Value::as_array_mut)) {
                 if is_forced_down(server, state) {
                     row[3] = FORCED_DOWN.into();
+                } else if serves_despite_failure(pool, server, state) {
+                    row[3] = FAILING.into();
                 }
                 row.extend(outages.downtime(pool, server).map(|it| json!(it)));
             }
@@ -154,6 +163,15 @@ fn is_forced_down(server: &RealServerStatus, state: &State) -> bool {
     };
     server.serving_state() == Some(RealServerState::Drained)
         && server.address.parse().ok().and_then(verdict) == Some(Verdict::Down)
+}
+
+fn serves_despite_failure(pool: &str, server: &RealServerStatus, state: &State) -> bool {
+    let fails = |address| {
+        state.fault(pool, address).is_some_and(|it| it.failure().is_some())
+            || state.suspicion(pool, address).is_some()
+    };
+    server.serving_state() == Some(RealServerState::Serving)
+        && server.address.parse().is_ok_and(fails)
 }
 
 fn route_state(it: &DirectorRoute) -> &'static str {
@@ -221,13 +239,9 @@ fn node_json(status: &StatusResponse, it: &NodeStatus) -> Value {
 
 fn service_json(it: &ServiceStatus) -> Value {
     let active_sorry = it.sorry.iter().find(|sorry| !sorry.reason.is_empty());
-    let server_json = |it: &RealServerStatus, reason: &str| {
-        json!([it.address, it.node, it.weight, it.state, reason])
-    };
-    let pool_servers = it.real_servers.iter().map(|it| server_json(it, &it.reason));
-    let sorry_servers = active_sorry.iter().flat_map(|sorry| &sorry.real_servers);
-    let sorry_servers = sorry_servers
-        .map(|it| server_json(it, if it.reason.is_empty() { "sorry server" } else { &it.reason }));
+    let server_json =
+        |it: &RealServerStatus| json!([it.address, it.node, it.weight, it.state, it.reason]);
+    let sorry_servers = it.sorry.iter().flat_map(|sorry| &sorry.real_servers);
     let mut service = json!({
         "name": it.name,
         "vip": it.vip,
@@ -238,7 +252,7 @@ fn service_json(it: &ServiceStatus) -> Value {
         "ready": it.ready,
         "total": it.total,
         "stands_in": active_sorry.map_or("", |sorry| &sorry.pool),
-        "servers": pool_servers.chain(sorry_servers).collect::<Vec<_>>(),
+        "servers": it.real_servers.iter().chain(sorry_servers).map(server_json).collect::<Vec<_>>(),
     });
     if let Some(path) =
         it.reasons.iter().find_map(|it| Some(format!("{}. Fix: {}", it.message, it.fix.as_ref()?)))

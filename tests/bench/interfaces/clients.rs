@@ -94,11 +94,11 @@ impl Clients<'_> {
         let curl = |arguments: &[&str], path: &str| {
             let mut command = Command::new("curl");
             command.args(["--silent", "--insecure", "--fail", "--noproxy", "*"]).args(arguments);
-            command.arg(format!("https://{}:7403/{path}", machine_address(1)));
+            command.arg(format!("https://{}:7403{path}", machine_address(1)));
             command.current_dir(&ctl.directory);
             command
         };
-        let mut login = curl(&["--cookie-jar", "cookies", "--data-binary", token], "login");
+        let mut login = curl(&["--cookie-jar", "cookies", "--data-binary", token], "/login");
         let login = ctl
             .namespace
             .run_inside(|| login.output())
@@ -108,7 +108,14 @@ impl Clients<'_> {
         }
         let file = ctl.directory.join("stream");
         let _absent = std::fs::remove_file(&file);
-        let mut stream = curl(&["--no-buffer", "--cookie", "cookies"], "stream");
+        let page = ctl
+            .namespace
+            .run_inside(|| curl(&[], "/").output())
+            .map_err(|error| format!("cannot run curl: {error}"))?;
+        let page = String::from_utf8_lossy(&page.stdout);
+        // The baseline may be 0.10.0 or older, whose stream has a fixed path.
+        let path = lvsmesh_tests::browser::stream_path(&page).unwrap_or("/stream");
+        let mut stream = curl(&["--no-buffer", "--cookie", "cookies"], path);
         let _browser = Process::start(&ctl.namespace, "curl", &mut stream, &file)
             .map_err(|error| format!("cannot run curl: {error}"))?;
         let has_update = || std::fs::read_to_string(&file).ok().filter(|it| it.contains("data:"));

@@ -1,5 +1,6 @@
 //! What the person on call needs from the web UI, in a real browser. User input is markup, which must stay text.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use lvsmesh_tests::Lab;
@@ -24,6 +25,11 @@ address = "127.0.0.1:80"
 
 /// Starts a pair, and a server for the tracked port of each director.
 pub(super) fn start_pair() -> (Fleet, [WebServer; 2]) {
+    start_pair_of(None)
+}
+
+/// Like [`start_pair`], optionally with the programs of another release.
+pub(super) fn start_pair_of(release_directory: Option<PathBuf>) -> (Fleet, [WebServer; 2]) {
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT]);
     let servers = [A, B].map(|name| WebServer::start(lab.node(name), 80));
     let options = Options {
@@ -31,6 +37,7 @@ pub(super) fn start_pair() -> (Fleet, [WebServer; 2]) {
         timing_profile: "wan".into(),
         without_witness: true,
         extra_config: AGENT_CONFIG.into(),
+        release_directory,
         ..Options::default()
     };
     (Fleet::start_on(lab, &options), servers)
@@ -47,7 +54,7 @@ pub(super) fn log_in(fleet: &Fleet, browser: &Browser, node: &str) {
     browser.wait_for_text(&format!("by {node}"));
 }
 
-fn type_filter(browser: &Browser, text: &str) {
+pub(super) fn type_filter(browser: &Browser, text: &str) {
     drop(browser.run_script(&format!(
         "const it = document.getElementById('filter-text'); it.value = {text:?};
         it.dispatchEvent(new Event('input'))"
@@ -56,7 +63,7 @@ fn type_filter(browser: &Browser, text: &str) {
 
 /// Checks the rules that hold in every state, and saves screenshots as `on-call-NAME-VIEW`.
 #[track_caller]
-fn check_and_save(browser: &Browser, name: &str) {
+pub(super) fn check_and_save(browser: &Browser, name: &str) {
     assert_eq!(
         browser.run_script("return document.querySelectorAll('img, b:not(.rate b)').length"),
         0
@@ -102,7 +109,7 @@ fn web_ui_shows_a_migration_a_pending_rollback_an_outage_and_the_other_director(
     let _applied =
         fleet.ctl.apply(&changed, &["--confirm-within", "1h", "-m", MARKUP]).expect_success();
     let commands = ["lvsctl confirm 2", "lvsctl rollback --pending 2"];
-    browser.wait_for("#pending", &["rolled back to revision 1 in ", " min, at ", MARKUP]);
+    browser.wait_for("#pending", &["rolled back to revision 1 in ", "59 min, at ", MARKUP]);
     browser.wait_for("#pending .command", &commands);
     browser.wait_for("#pending .changes", &["advert_interval"]);
     browser.wait_for("#events [data-kind=change]", &[MARKUP, "advert_interval"]);

@@ -195,7 +195,10 @@ fn web_ui_stream(fleet: &Fleet, ctl: &Lvsctl, node: &str) -> String {
         let output = fleet.client().namespace.run_inside(|| curl.output()).expect("curl runs");
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
-    curl(&["--data-raw", token, &format!("{url}/login")]) + &curl(&["-N", &format!("{url}/stream")])
+    let page = curl(&[&format!("{url}/")]);
+    let stream = lvsmesh_tests::browser::stream_path(&page).expect("the page names its stream");
+    curl(&["--data-raw", token, &format!("{url}/login")])
+        + &curl(&["-N", &format!("{url}{stream}")])
 }
 
 /// Makes three revisions that change secrets, and waits until all that uses them has failed.

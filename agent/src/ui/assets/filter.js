@@ -18,9 +18,9 @@ export function applyFilter(fleet) {
   };
   const services = fleet.services.flatMap((service) => {
     const own = [service.name, service.vip, ...service.listens];
-    const servers = serversOf(service).filter(({ address, node, pool, state }) => {
+    const servers = serversOf(service).filter(({ address, node, pool, isSorry, state }) => {
       const { label, keywords } = STATE_STYLES[state];
-      return !words.length || matches(own, address, node, pool?.name, state, label, keywords);
+      return !words.length || matches(own, address, node, pool?.name, isSorry ? "sorry" : "", state, label, keywords);
     });
     return servers.length || matches(own, service.verdict) ? [{ service, servers }] : [];
   });

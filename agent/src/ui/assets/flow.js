@@ -17,7 +17,7 @@ import {
 } from "./words.js";
 
 const MAX_SERVER_ROWS = 10; // Larger pools are drawn as squares.
-const MAX_DOWN_ROWS = 5; // Servers that are down and still get a row in such a pool.
+const MAX_DOWN_ROWS = 5; // Servers that fail and still get a row in such a pool.
 const SPARKLINE_SAMPLES = 90; // Three minutes.
 const STATE_ORDER = Object.keys(STATE_STYLES);
 // Symbol and CSS class of a service, by `verdictRank`.
@@ -50,7 +50,10 @@ export function renderTopology(fleet) {
     otherNodes(fleet, shown.nodes),
     unrecordedNodes(fleet),
   );
-  const sorted = shown.services.sort((a, b) => verdictRank(a.service) - verdictRank(b.service));
+  // In a past view, most verdicts are unknown.
+  const sorted = shown.services.sort(
+    (a, b) => verdictRank(a.service) - verdictRank(b.service) || b.servers.some(hasFailed) - a.servers.some(hasFailed),
+  );
   services.replaceChildren(...sorted.map(serviceRow));
   restoreLists();
   if (focused) focusButton(focused);
@@ -83,6 +86,8 @@ export function setTraffic(traffic) {
 }
 
 const verdictRank = (service) => ({ down: 0, serving: 2 })[service.verdict] ?? 1;
+const hasFailed = (server) => STATE_STYLES[server.state].color === "bad";
+const getsTraffic = (state) => state === "serves" || state === "failing";
 
 function serviceRow({ service, servers }) {
   const head = element("div", { class: "card", data: { service: service.name, vip: service.vip } });
@@ -149,11 +154,11 @@ function poolCard(service, servers) {
       element("i", {
         class: server.state,
         title: `${server.node || server.address} ${STATE_STYLES[server.state].label}`,
-        data: { at: server.address },
+        data: { at: server.address, server: server.address },
       }),
     ),
   );
-  const down = servers.filter((server) => STATE_STYLES[server.state].color === "bad");
+  const down = servers.filter(hasFailed);
   card.append(
     element("div", { class: "rows" }, ...down.slice(0, MAX_DOWN_ROWS).map((server) => realServerRow(server, false))),
     squares,
@@ -188,7 +193,11 @@ function poolCard(service, servers) {
 function realServerRow(server, hasLink) {
   const { symbol, color, label } = STATE_STYLES[server.state];
   const downSince = server.downtime?.since;
-  const facts = [server.node && server.address, server.weight !== null && `weight ${server.weight}`];
+  const facts = [
+    server.node && server.address,
+    server.weight !== null && `weight ${server.weight}`,
+    server.isSorry && "sorry server",
+  ];
   const name = element(
     "span",
     {},
@@ -201,14 +210,14 @@ function realServerRow(server, hasLink) {
     class: "real",
     data: { at: server.address, state: server.state, words: server.state === "serves" ? "" : label },
   });
-  if (hasLink) row.dataset.way = "";
+  if (hasLink && getsTraffic(server.state)) row.dataset.way = "";
   row.append(
     element("span", { class: color, ariaHidden: "true" }, symbol),
     name,
     element("span", { class: `number load ${color === "good" ? "" : color}` }, server.state === "serves" ? "" : label),
   );
   if (server.reason) row.append(element("span", { class: "why soft" }, ...withCodeSpans(server.reason)));
-  if (server.state === "serves") row.append(element("div", { class: "bar" }, element("i")));
+  if (getsTraffic(server.state)) row.append(element("div", { class: "bar" }, element("i")));
   return row;
 }
 
@@ -246,8 +255,9 @@ function renderTraffic() {
       const share = totalRate ? (100 * rate) / totalRate : 0,
         load = row.querySelector(".load");
       const figures = `${formatNumber(rate)} new/s · ${formatNumber(connections)} open`;
+      const open = getsTraffic(row.dataset.state) ? "open" : "still open";
       if (row.dataset.state === "serves") load.textContent = currentTraffic?.services[name] ? figures : "";
-      else load.textContent = row.dataset.words + (connections ? `, ${formatNumber(connections)} still open` : "");
+      else load.textContent = row.dataset.words + (connections ? `, ${formatNumber(connections)} ${open}` : "");
       const bar = row.querySelector(".bar i");
       if (bar) bar.style.width = `${share}%`;
     }
@@ -300,7 +310,7 @@ function drawLinks() {
   }
   for (const { firstChild: head, lastChild: pool } of articles) {
     const name = head.dataset.service,
-      rows = [...pool.querySelectorAll("[data-way][data-state=serves]")];
+      rows = [...pool.querySelectorAll("[data-way]")];
     if (pool.querySelector(".squares")) drawFanOut(head, [[pool, byteRate(name)]]);
     else
       drawFanOut(

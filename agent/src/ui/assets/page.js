@@ -5,8 +5,8 @@
 import { closeDetails, initDetails, renderDetails, setDetailsTraffic } from "./details.js";
 import { setTraffic, renderTopology } from "./flow.js";
 import { renderOtherWebUis, renderPending, renderSummary, renderUnknownState } from "./summary.js";
-import { addEvents, initTimeline, resetTimeline, setCurrentTime } from "./time.js";
-import { REQUEST_TIMEOUT_MS, elapsedSince, formatExactTime, setClock, setText } from "./words.js";
+import { addEvents, initTimeline, resetTimeline, selectTimeOnTimeline, setCurrentTime } from "./time.js";
+import { REQUEST_TIMEOUT_MS, dayNumber, elapsedSince, formatExactTime, setClock, setText } from "./words.js";
 
 const STALE_AFTER_MS = 8000; // The agent sends a message every two seconds.
 const GIVE_UP_AFTER_MS = 15000; // A machine that loses power does not close its connections.
@@ -14,9 +14,13 @@ const RETRY_AFTER_MS = 2000;
 const MAX_OTHER_WEB_UIS = 5;
 
 const byId = (id) => document.getElementById(id);
+// Each build of the agent serves its stream at a path of its own, so a page never gets data that it could misread.
+const streamPath = () => document.documentElement.dataset.stream;
 const webUis = new Map(); // URLs by node name. An unreachable node reports none, but may be the one that survives.
 let liveFleet = null; // The latest state, also while a past time is shown.
 let past = null; // The selected time `at` and its `request`, then also its `fleet` or an `error`.
+let timeBeforeReload = history.state?.at ?? null;
+let renderedDays = "";
 let isLoggedOut = false,
   isStale = false,
   lastMessageAt = 0,
@@ -40,24 +44,33 @@ async function loginAndConnect() {
 
 function openStream() {
   stream?.close();
-  stream = new EventSource("/stream");
+  stream = new EventSource(streamPath());
   reconnectAt = Date.now() + GIVE_UP_AFTER_MS;
   const on = (name, handle) =>
     stream.addEventListener(name, (event) => {
-      lastMessageAt = Date.now();
-      reconnectAt = lastMessageAt + GIVE_UP_AFTER_MS;
-      handle(JSON.parse(event.data));
+      reconnectAt = Date.now() + GIVE_UP_AFTER_MS;
+      try {
+        handle(JSON.parse(event.data));
+        lastMessageAt = Date.now();
+      } catch (error) {
+        // Later messages build on this one, so the page has no data until a new stream sends everything again.
+        reportError(error);
+        stream.close();
+        setStale(true);
+      }
     });
+  let known = new Map();
   on("fleet", (fleet) => {
     const affectsPage = past === null || isStale;
     // In place of a service that has not changed since the stream's previous message, the agent sends its name.
-    const known = new Map(liveFleet?.services.map((service) => [service.name, service]));
     fleet.services = fleet.services.map((service) => (typeof service === "string" ? known.get(service) : service));
+    known = new Map(fleet.services.map((service) => [service.name, service]));
+    for (const { name, reachable, web_ui: url } of fleet.nodes) if (reachable) webUis.set(name, url);
     liveFleet = fleet;
     isLoggedOut = isStale = false;
-    for (const { name, reachable, web_ui: url } of fleet.nodes) if (reachable) webUis.set(name, url);
     setCurrentTime(fleet.now);
-    if (affectsPage) render();
+    if (timeBeforeReload !== null) selectTimeOnTimeline(timeBeforeReload);
+    else if (affectsPage) render();
   });
   on("traffic", (traffic) => {
     liveFleet.now = traffic.now;
@@ -71,12 +84,25 @@ function openStream() {
   stream.addEventListener("error", handleStreamError);
 }
 
-// EventSource does not expose the HTTP status, so a separate request checks whether the browser is logged in.
+const tryFetch = (path) => fetch(path, { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) }).catch(() => null);
+
+// Whether the node now serves the page of another build, as after an upgrade.
+async function isOutdated() {
+  const response = await tryFetch("/");
+  const html = response?.ok ? await response.text().catch(() => null) : null;
+  return html !== null && !html.includes(streamPath());
+}
+
+// EventSource does not expose the HTTP status, so separate requests find out why the stream has failed.
 async function handleStreamError({ target: failedStream }) {
   failedStream.close();
   reconnectAt = Date.now() + GIVE_UP_AFTER_MS;
   setStale(true);
-  const response = await fetch("/who", { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) }).catch(() => null);
+  const [response, needsReload] = await Promise.all([tryFetch("/who"), isOutdated()]);
+  if (needsReload) {
+    location.reload();
+    return;
+  }
   if (stream !== failedStream) return;
   if (response?.status !== 401) {
     reconnectAt = Date.now() + RETRY_AFTER_MS;
@@ -89,9 +115,13 @@ async function handleStreamError({ target: failedStream }) {
   render();
 }
 
-function watchStream() {
+// Times of the current day are shown without a date. The notice about missing data goes by the browser's clock.
+const currentDays = () => `${dayNumber(liveFleet?.now ?? 0)} ${dayNumber(Date.now())}`;
+
+function onEverySecond() {
   if (Date.now() - lastMessageAt > STALE_AFTER_MS) setStale(true);
   if (Date.now() >= reconnectAt) openStream();
+  if (currentDays() !== renderedDays) render();
 }
 
 function setStale(value) {
@@ -105,8 +135,12 @@ async function selectTime(at) {
   past?.request.abort();
   const selection = at === null ? null : { at, request: new AbortController() };
   past = selection;
+  timeBeforeReload = null;
   render();
-  if (selection === null) return;
+  if (selection === null) {
+    history.replaceState(null, "");
+    return;
+  }
   try {
     const signal = AbortSignal.any([selection.request.signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]);
     const response = await fetch(`/then?at=${Math.round(at)}`, { signal });
@@ -115,7 +149,9 @@ async function selectTime(at) {
   } catch {
     selection.error = "The node did not answer.";
   }
-  if (past === selection) render();
+  if (past !== selection) return;
+  render();
+  history.replaceState({ at }, "");
 }
 
 function showTraffic(traffic) {
@@ -125,6 +161,7 @@ function showTraffic(traffic) {
 
 function render() {
   const fleet = past ? past.fleet : liveFleet;
+  renderedDays = currentDays();
   const staleNotice =
     isStale && liveFleet
       ? `No data from ${liveFleet.node} since ${formatExactTime(lastMessageAt, Date.now())}. Reconnecting.`
@@ -136,10 +173,20 @@ function render() {
   byId("login").hidden = !isLoggedOut;
   byId("fleet").textContent = liveFleet?.fleet ?? "lvsmesh";
   for (const notice of document.querySelectorAll(".stale")) setText(notice, staleNotice);
-  renderOtherWebUis(staleNotice ? otherWebUis() : []);
+  // A node that is cut off from the others may know less than they do.
+  const isCutOff = past === null && liveFleet?.quorum === false && liveFleet.summary?.state === "unknown";
+  renderOtherWebUis(staleNotice || isCutOff ? otherWebUis() : []);
   renderSelectedTime();
-  if (past || isStale) showTraffic(null);
-  if (fleet) renderFleet(fleet);
+  try {
+    if (past || isStale) showTraffic(null);
+    if (fleet) renderFleet(fleet);
+  } catch (error) {
+    // The parts that were not rendered still show an earlier state.
+    reportError(error);
+    document.body.classList.add("without-fleet");
+    closeDetails();
+    renderUnknownState("This page cannot show the fleet. Use lvsctl status.");
+  }
   if (isLoggedOut) renderUnknownState("Not logged in.");
   else if (staleNotice) renderUnknownState(`No data from ${liveFleet.node}.`);
   else if (!fleet) renderUnknownState(past ? "State unknown." : "Connecting …");
@@ -182,5 +229,6 @@ byId("retry").addEventListener("click", () => selectTime(past.at));
 byId("to-top").addEventListener("click", () => scrollTo(0, 0));
 // Opening a login link in this tab changes only the fragment, so the page is not loaded again.
 addEventListener("hashchange", loginAndConnect);
+render();
 await loginAndConnect();
-setInterval(watchStream, 1000);
+setInterval(onEverySecond, 1000);

@@ -20,22 +20,24 @@ const checkResults = new Map(); // By URL. Null if the request has failed.
 const requestedUrls = new Set(); // The requests in flight.
 let currentTraffic = null;
 
-// Returns the real servers of the service's own pool, then those of an active sorry pool. A past view has no pools.
+// Returns the real servers of the service's own pool, then those of its sorry pools. A past view has no pools.
 export function serversOf({ servers, pools = [] }) {
+  const poolByIndex = pools.flatMap((pool) => Array.from({ length: pool.size }, () => pool));
   return servers.map(([address, node, weight, state, reason, downtime], index) => {
-    const pool = index < pools[0]?.size ? pools[0] : pools[1];
-    return { address, node, weight, state, reason, downtime, pool };
+    const pool = poolByIndex[index];
+    return { address, node, weight, state, reason, downtime, pool, isSorry: pool !== pools[0] };
   });
 }
 
-// Returns a section for each service's real server that `isSelected` accepts, starting with those that do not serve.
+// Returns a section for each service's real server that `isSelected` accepts, starting with those in trouble.
 export function serverSections(fleet, isSelected) {
   const found = fleet.services.flatMap((service) =>
     serversOf(service)
       .filter(isSelected)
       .map((server) => ({ service, server })),
   );
-  found.sort((a, b) => (a.server.state === "serves") - (b.server.state === "serves"));
+  const isUneventful = ({ server }) => ["serves", "stands-by"].includes(server.state);
+  found.sort((a, b) => isUneventful(a) - isUneventful(b));
   const sections = found.slice(0, MAX_SECTIONS).map(({ service, server }) => serverSection(fleet, service, server));
   const rest = found.length - sections.length;
   return rest ? [...sections, section("Other services", mutedText(`${rest} more`))] : sections;

@@ -10,6 +10,7 @@ const FLEET_STATES = {
   empty: ["", "No VIP groups yet."],
 };
 const PAST_STATES = { down: FLEET_STATES.down, unknown: ["soft", "State unknown."] };
+const ICON_COLORS = { bad: "#c9352b", odd: "#d58512", good: "#2f8f5b", soft: "#8a9299" }; // Worst first.
 const MAX_SERVER_CARDS = 3; // More warnings about real servers share one card.
 
 // The fleet cannot verify that another router serves, but that is expected during a migration.
@@ -91,6 +92,7 @@ export function renderPending({ pending, quorum, now }) {
         : ["after the fleet has a quorum again"]),
       `, unless you confirm ${pronoun}.`,
     ),
+    element("p", {}, "The rollback comes early if a working service or VIP group goes down for 10 s."),
     ...revisions.flatMap(({ number: own, author, message, changes }) => [
       element("p", {}, `Revision ${own} by ${author}${message && `: ${message}`}`),
       changeList(changes),
@@ -132,8 +134,14 @@ function setTitle(...parts) {
   if (spans.length !== title.children.length || spans.some((span, index) => !span.isEqualNode(title.children[index])))
     title.replaceChildren(...spans);
   document.title = `${byId("fleet").textContent}: ${text}`;
-  const worst = ["bad", "odd", "good"].find((expected) => shown.some(([color]) => color === expected));
-  byId("icon").href = `/${worst ?? "unknown"}.svg`;
+  setIcon(Object.keys(ICON_COLORS).find((expected) => shown.some(([color]) => color === expected)) ?? "soft");
+}
+
+// The icon needs no request, because it must turn grey when the node is dead.
+function setIcon(color) {
+  const disc = `<circle cx="8" cy="8" r="7" class="${color}" fill="${ICON_COLORS[color]}"/>`;
+  const svg = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16">${disc}</svg>`;
+  byId("icon").href = `data:image/svg+xml,${encodeURIComponent(svg)}`;
 }
 
 function causeItem(cause) {

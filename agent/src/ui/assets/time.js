@@ -6,6 +6,7 @@ import {
   formatExactTime,
   formatHourMinute,
   pluralize,
+  setText,
   withCodeSpans,
 } from "./words.js";
 
@@ -45,6 +46,7 @@ const EVENT_STYLES = {
   change: ["■", "", "Changes"],
   act: ["□", "", "Changes"],
 };
+const ARROW_DIRECTIONS = { ArrowLeft: -1, ArrowDown: -1, ArrowRight: 1, ArrowUp: 1 };
 const LANES = ["VIPs", "Servers", "Nodes", "Changes"];
 
 const byId = (id) => document.getElementById(id);
@@ -82,6 +84,12 @@ export function initTimeline(onSelect) {
   slider.addEventListener("input", () =>
     selectTime(Number(slider.value) >= Number(slider.max) ? null : Math.max(historyStart, Number(slider.value))),
   );
+  // The slider's own step is a millisecond.
+  slider.addEventListener("keydown", (event) => {
+    if (!(event.key in ARROW_DIRECTIONS) || event.altKey || event.metaKey) return;
+    event.preventDefault();
+    selectAdjacentEvent(ARROW_DIRECTIONS[event.key]);
+  });
   byId("more").addEventListener("click", () => {
     listLength += MORE_LISTED_EVENTS;
     renderList();
@@ -119,6 +127,8 @@ export function addEvents({ events: committed, uncommitted, since, all }) {
   renderTimeline();
 }
 
+export const selectTimeOnTimeline = (at) => selectTime(at);
+
 export function resetTimeline() {
   allEvents = [];
   selectedTime = null;
@@ -128,6 +138,8 @@ export function resetTimeline() {
 export function setCurrentTime(at) {
   now = at;
   renderAxis();
+  for (const label of byId("events").querySelectorAll("[data-time]"))
+    setText(label, formatEventTime(Number(label.dataset.time), now));
 }
 
 function selectAdjacentEvent(direction) {
@@ -256,6 +268,7 @@ function eventRow(event) {
         formatEventTime(event.at, now),
       )
     : element("span", { class: "number soft" }, formatEventTime(event.at, now));
+  when.dataset.time = event.at;
   const item = element(
     "li",
     { class: event.fresh ? "new" : "", data: { kind: event.kind, key: `${event.at} ${event.text}` } },

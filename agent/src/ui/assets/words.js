@@ -7,6 +7,13 @@ export const REQUEST_TIMEOUT_MS = 10000;
 export const STATE_STYLES = {
   down: { symbol: "✕", color: "bad", label: "gets no traffic", counted: "down", keywords: "failed failing failure" },
   "was-down": { symbol: "✕", color: "bad", label: "down", keywords: "failed failing failure" },
+  failing: {
+    symbol: "!",
+    color: "bad",
+    label: "failing, but gets traffic",
+    counted: "failing",
+    keywords: "down failed failure",
+  },
   suspect: { symbol: "?", color: "odd", label: "suspect", keywords: "failed failing failure" },
   "forced-down": { symbol: "✕", color: "odd", label: "forced down", keywords: "override" },
   drains: { symbol: "◐", color: "odd", label: "drained" },
@@ -92,7 +99,7 @@ const dateFormat = (options) => new Intl.DateTimeFormat("en-GB", { timeZone: "UT
 const minuteFormat = dateFormat({ hour: "2-digit", minute: "2-digit", timeZoneName: "short" });
 const secondFormat = dateFormat({ hour: "2-digit", minute: "2-digit", second: "2-digit", timeZoneName: "short" });
 const dayFormat = dateFormat({ day: "numeric", month: "short" });
-const dayNumber = (at) => Math.floor(at / 86400e3);
+export const dayNumber = (at) => Math.floor(at / 86400e3);
 const dayUnlessToday = (at, now) => (dayNumber(at) === dayNumber(now) ? "" : `${dayFormat.format(at)}, `);
 
 export const formatHourMinute = (at, now) => dayUnlessToday(at, now) + minuteFormat.format(at);
@@ -100,12 +107,12 @@ export const formatExactTime = (at, now) => dayUnlessToday(at, now) + secondForm
 // Includes seconds only for times within the last hour.
 export const formatEventTime = (at, now) => (now - at < 3600e3 ? secondFormat.format(at) : formatHourMinute(at, now));
 
-export function formatDuration(milliseconds) {
+export function formatDuration(milliseconds, round = Math.round) {
   const seconds = Math.floor(Math.max(0, milliseconds) / 1000);
   if (seconds < 90) return `${seconds} s`;
-  if (seconds < 5400) return `${Math.round(seconds / 60)} min`;
-  if (seconds < 129600) return `${Math.round(seconds / 3600)} h`;
-  return `${Math.round(seconds / 86400)} days`;
+  if (seconds < 5400) return `${round(seconds / 60)} min`;
+  if (seconds < 129600) return `${round(seconds / 3600)} h`;
+  return pluralize(round(seconds / 86400), "day", "days");
 }
 
 let clock = 0; // The agent's time, or the selected past time.
@@ -114,15 +121,18 @@ let clock = 0; // The agent's time, or the selected past time.
 export const elapsedSince = (at) =>
   element("span", { class: "elapsed number", data: { since: at } }, formatDuration(clock - at));
 
-// Likewise, with the time that remains until `at`.
+// Rounds down, so that nobody counts on time that is not left.
+const formatRemaining = (until) => formatDuration(until - clock, Math.floor);
+
+// Like `elapsedSince`, with the time that remains until `at`.
 export const remainingUntil = (at) =>
-  element("span", { class: "elapsed number", data: { until: at } }, formatDuration(at - clock));
+  element("span", { class: "elapsed number", data: { until: at } }, formatRemaining(at));
 
 export function setClock(now) {
   clock = now;
   for (const node of document.querySelectorAll(".elapsed")) {
     const { since, until } = node.dataset;
-    setText(node, formatDuration(until ? until - clock : clock - since));
+    setText(node, until ? formatRemaining(until) : formatDuration(clock - since));
   }
 }
 
