@@ -139,10 +139,14 @@ pub enum Kind {
     DirectorUndrained,
     /// Another machine, or none, serves a VIP group on trial.
     TrialVipMoved,
+    /// A director sees neither a leader nor a holder. That director sends the event itself, and it is never recorded.
+    HolderMissing,
+    /// That director sees one of them again.
+    HolderMissingEnded,
 }
 
 impl Kind {
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 44] = [
         Self::VipsMoved,
         Self::VipsLost,
         Self::RealServerDown,
@@ -185,6 +189,8 @@ impl Kind {
         Self::DirectorDrained,
         Self::DirectorUndrained,
         Self::TrialVipMoved,
+        Self::HolderMissing,
+        Self::HolderMissingEnded,
     ];
 
     /// Returns the kind's name, which is stable across releases.
@@ -233,6 +239,8 @@ impl Kind {
             Self::DirectorDrained => "director-drained",
             Self::DirectorUndrained => "director-undrained",
             Self::TrialVipMoved => "trial-vip-moved",
+            Self::HolderMissing => "holder-missing",
+            Self::HolderMissingEnded => "holder-missing-ended",
         }
     }
 
@@ -333,6 +341,10 @@ impl Event {
             Kind::TrialVipMoved => {
                 format!("VIP group {target}, which is on trial, moved from {from} to {node}")
             }
+            Kind::HolderMissing => {
+                format!("{node} sees no leader, and no holder of VIP group {target}{reason_suffix}")
+            }
+            Kind::HolderMissingEnded => format!("VIP group {target}: {node} {reason}"),
             Kind::PoolShort => format!("pool {pool} is below its quorum{reason_suffix}"),
             Kind::PoolBack => format!("pool {pool} has recovered"),
             Kind::DriftRepaired => {

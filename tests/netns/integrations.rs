@@ -2,6 +2,7 @@
 
 mod deployed;
 mod discovery;
+mod missing_holder;
 mod notifications;
 mod notify_hooks;
 mod publishing;

@@ -414,6 +414,10 @@ impl<'a> Wiring<'a> {
             stop(),
         );
         spawn.spawn_task("notifications", notifications);
+        if self.is_director() {
+            let reports = delivery::missing_holder::run(self.fleet(), observer.clone(), secrets());
+            spawn.spawn_task("missing holder", self.until_shutdown(reports));
+        }
 
         let hooks = hooks::Hooks {
             groups_with_routes: self.groups_with_routes.clone(),

@@ -80,8 +80,8 @@ pub struct LeaseStatus {
     pub rival: Option<Rival>,
     /// Whether adverts for the default failover set have recently arrived from another member.
     pub hears_member: bool,
-    /// The same for any group.
-    pub(crate) hears_member_in_any_set: bool,
+    /// The groups of any set for which such adverts have arrived.
+    pub(crate) member_adverts: BTreeSet<String>,
     /// Whether this node has the lease but yields a group's VIPs to another host.
     pub yielding: bool,
     /// By name of a claimed VIP group: why one of its addresses is not served, such as an address conflict.

@@ -4,6 +4,8 @@
 //! [`Command::Observed`], and [`Batcher`] decides when to send. Each target has its own task, so a slow target blocks
 //! nothing else.
 
+pub(crate) mod missing_holder;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -156,6 +156,7 @@ fn non_empty(text: &str) -> Option<&str> {
 const fn is_fault(kind: Kind) -> bool {
     match kind {
         Kind::VipsLost
+        | Kind::HolderMissing
         | Kind::RealServerDown
         | Kind::PoolShort
         | Kind::DriftRepaired
@@ -195,6 +196,7 @@ const fn is_fault(kind: Kind) -> bool {
         | Kind::RealServerCleared
         | Kind::AddressConflictEnded
         | Kind::TrialVipMoved
+        | Kind::HolderMissingEnded
         | Kind::DirectorDrained
         | Kind::DirectorUndrained => false,
     }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
+use super::missing_holder;
 use crate::events::{Event, Kind};
 use crate::health::service_health::{Facts, Holding, Level, Reason};
 use crate::kernel_target::{ServiceView, explain};
@@ -93,6 +94,9 @@ fn subject_items(
             Kind::TrialVipMoved => {
                 let server = if node.is_empty() { "NOBODY" } else { node };
                 add_headline(format!("{server} serves VIPs on trial"));
+            }
+            Kind::HolderMissing | Kind::HolderMissingEnded => {
+                add_headline(missing_holder::headline(event));
             }
             Kind::DriftRepaired => add_headline(format!("drift reverted on {node}")),
             Kind::CertificateEnds => add_headline(format!("certificate expiring on {node}")),

@@ -97,7 +97,7 @@ fn sign_of_life(fleet: &FleetHandle, partner: &Member) -> Option<&'static str> {
     if fleet.local.status().reporting.contains(&partner.id.0) {
         Some("sends lease datagrams")
     } else {
-        fleet.lease.outlook.borrow().hears_member_in_any_set.then_some("sends VRRP adverts")
+        (!fleet.lease.outlook.borrow().member_adverts.is_empty()).then_some("sends VRRP adverts")
     }
 }
 

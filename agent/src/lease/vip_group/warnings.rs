@@ -147,7 +147,7 @@ impl VipGroup {
             status.rival = status.rival.max(group.rival(now));
             status.hears_member |= group.hears_member(now);
         }
-        status.hears_member_in_any_set |= group.hears_member(now);
+        status.member_adverts.extend(group.hears_member(now).then(|| self.vip.name.clone()));
         let rejection = group.advert_rejection(now);
         status.advert_rejections.extend(rejection.map(|it| (self.vip.name.clone(), it.to_owned())));
         status.neighbours.extend(group.unrelated_router(now).map(|router| Foreign {

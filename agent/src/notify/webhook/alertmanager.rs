@@ -125,6 +125,7 @@ fn alert_effects(kind: Kind) -> Vec<(Kind, AlertEffect)> {
         Kind::RouteWithdrawn => {
             vec![(Kind::RouteSpare, AlertEffect::Resolves), (kind, AlertEffect::Fires)]
         }
+        Kind::HolderMissingEnded => resolves(Kind::HolderMissing),
         Kind::RealServerUp => resolves(Kind::RealServerDown),
         Kind::RealServerSuspect | Kind::RealServerCleared => Vec::new(),
         Kind::Undrained => resolves(Kind::Drained),
@@ -140,6 +141,7 @@ fn alert_effects(kind: Kind) -> Vec<(Kind, AlertEffect)> {
         Kind::PublishingBack => resolves(Kind::PublishingFailed),
         Kind::NotificationBack => resolves(Kind::NotificationFailed),
         Kind::VipsLost
+        | Kind::HolderMissing
         | Kind::RealServerDown
         | Kind::Drained
         | Kind::DirectorDrained
@@ -165,7 +167,7 @@ fn alert_effects(kind: Kind) -> Vec<(Kind, AlertEffect)> {
 }
 
 fn severity(kind: Kind) -> &'static str {
-    if [Kind::VipsLost, Kind::PoolShort, Kind::StateDiverged].contains(&kind) {
+    if [Kind::VipsLost, Kind::HolderMissing, Kind::PoolShort, Kind::StateDiverged].contains(&kind) {
         "critical"
     } else if [
         Kind::VipsMoved,
