@@ -9,6 +9,7 @@ mod consul;
 mod dns;
 mod etcd;
 mod file;
+pub(crate) mod file_digests;
 mod file_watcher;
 mod http;
 mod kubernetes;

@@ -7,6 +7,7 @@
 mod addressing;
 pub mod clocks;
 pub mod connection_tables;
+pub mod discovery_copies;
 pub mod disk;
 mod finding;
 mod firewall;
@@ -18,6 +19,7 @@ mod masquerade;
 pub mod modules;
 pub mod network;
 mod node_roles;
+pub mod notify_targets;
 mod operator_expiry;
 mod other_agents;
 pub mod ports;

@@ -33,7 +33,7 @@ pub use conntrack::{
     CONNTRACK_SYSCTL, CONNTRACK_TABLE, ConntrackAction, ConntrackRules, ObservedConntrack,
     Selector, SourceNatRule,
 };
-pub(crate) use desired_kernel_state::DirectorSettings;
+pub(crate) use desired_kernel_state::{DirectorSettings, Fnv1a};
 pub use desired_kernel_state::{NodePlan, RealServerConfig};
 pub use diff::{
     Failed, Plan, address_faults, arp_fault, batches, blocks, diff, diff_within, director_fault,

@@ -7,6 +7,7 @@ mod director_health;
 mod doctor_finding;
 mod document;
 mod ipvs;
+mod notify_target;
 mod own_interface;
 mod raft_log;
 mod secrets;

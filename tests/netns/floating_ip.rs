@@ -8,6 +8,7 @@ mod on_call;
 mod provider;
 mod repairs;
 mod scripts;
+mod standby_differences;
 mod takeover;
 
 use std::process::Command;

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use lvsmesh_core::doctor::notify_targets::{NotifyObject, NotifyTarget};
+
+use super::Config;
 use super::errors::{AddressError, KeyError, NameError, ValueError};
 use super::script::{self, Script};
 use super::toml_reader::{Section, parse_string};
@@ -42,6 +45,30 @@ impl NotifyScript {
     pub fn vip(&self) -> Option<&str> {
         let [kind, name] = self.subject.as_slice() else { return None };
         (kind == "INSTANCE").then_some(name)
+    }
+}
+
+impl Config {
+    /// Returns the VIP groups and services that the notify settings name.
+    pub(crate) fn notify_targets(&self) -> Vec<NotifyTarget> {
+        let mut targets = Vec::new();
+        let mut add =
+            |key: &str, object| targets.push(NotifyTarget { key: key.to_owned(), object });
+        for (name, script) in &self.notify_scripts {
+            let group = script.vip().map(|vip| NotifyObject::Group(vip.to_owned()));
+            // The subject of a real server ends with its service too.
+            let service = || script.subject.last().cloned().map(NotifyObject::Service);
+            if let Some(object) = group.or_else(service) {
+                add(&format!("notify.script.{name}"), object);
+            }
+        }
+        for group in self.notify_instances.keys() {
+            add(&format!("notify.instances.{group}"), NotifyObject::Group(group.clone()));
+        }
+        for service in &self.notify_down_at_stop {
+            add("notify.down_at_stop", NotifyObject::Service(service.clone()));
+        }
+        targets
     }
 }
 

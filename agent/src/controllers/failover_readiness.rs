@@ -5,6 +5,7 @@
 
 mod answering_network;
 mod prerequisites;
+mod standby_differences;
 mod voter_connectivity;
 
 use std::sync::Arc;
@@ -66,6 +67,7 @@ pub(crate) async fn run(prober: Prober, shutdown: CancellationToken) {
         () = prober.doctor.monitor_other_agents() => {}
         () = monitor_firewall(&prober), if is_director => {}
         () = answering_network::monitor(&prober), if is_director => {}
+        () = standby_differences::monitor(&prober), if is_director => {}
         () = count_single_points_of_failure(&prober) => {}
     }
 }

@@ -149,6 +149,7 @@ impl Doctor {
         findings.extend(self.interface_findings(has_fault));
         findings.extend(self.strict_pair_warning(&state));
         findings.extend(self.readiness_findings());
+        findings.extend(self.failover_readiness.borrow().differences().cloned());
         findings.extend(self.failover_readiness.borrow().paths.findings.clone());
         findings.extend(self.failover_readiness.borrow().other_agents.clone());
         for problem in self.fleet.lease.counters.lossy_link_warnings(&state) {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lvsmesh_core::kernel_target;
 use lvsmesh_core::notify::hooks::{
-    NotifiedGroups, NotifiedQuorums, NotifiedRealServers, NotifyState, keepalived_service_name,
+    NotifiedGroups, NotifiedQuorums, NotifiedRealServers, NotifyState,
 };
 use lvsmesh_core::notify::{notices_at_stop, start_as_down};
 use tokio::sync::watch;
@@ -220,7 +220,7 @@ impl Notifier {
         deadline: Instant,
     ) {
         let mut services = self.hooks.config.borrow().notify_down_at_stop.clone();
-        services.retain(|name| !muted.keys.iter().any(|key| keepalived_service_name(key) == *name));
+        services.retain(|name| !muted.keys.iter().any(|key| key.keepalived_name() == *name));
         let notices =
             self.hooks.read_director_state(|state| notices_at_stop(state, &services, notified));
         let mut calls: Vec<Vec<String>> = Vec::new();

@@ -408,6 +408,11 @@ fn fill_readiness(snapshot: &Snapshot, response: &mut SelfResponse) {
     response.links.clone_from(&readiness.links);
     response.own_interfaces = readiness.interfaces.iter().map(Into::into).collect();
     response.missing_modules.clone_from(&readiness.missing_modules);
+    for (path, copy) in &readiness.discovery_files {
+        response.discovery_digests.extend(copy.as_ref().ok().map(|it| (path.clone(), *it)));
+    }
+    response.notify_targets =
+        snapshot.config.notify_targets().into_iter().map(Into::into).collect();
 }
 
 fn fill_tracking(snapshot: &Snapshot, response: &mut SelfResponse) {

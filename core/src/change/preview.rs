@@ -10,6 +10,7 @@ mod addresses;
 mod client_effects;
 mod direct_routing;
 mod keys;
+mod notify_scripts;
 mod services;
 mod simulation;
 mod standbys;

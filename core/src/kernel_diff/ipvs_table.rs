@@ -28,6 +28,17 @@ pub enum ServiceKey {
 }
 
 impl ServiceKey {
+    /// Formats the service's name as keepalived does.
+    #[must_use]
+    pub fn keepalived_name(&self) -> String {
+        match self {
+            Self::Address { protocol, address, port } => {
+                format!("[{address}]:{}:{port}", protocol.name())
+            }
+            Self::Mark { mark, .. } => format!("FWM {mark}"),
+        }
+    }
+
     /// Returns whether the service is for IPv6.
     #[must_use]
     pub const fn is_ipv6(&self) -> bool {

@@ -11,7 +11,7 @@ mod real_server;
 use std::collections::BTreeMap;
 
 pub use group::{Action, GroupScripts, Observation, Trigger};
-pub use quorum::{NotifiedQuorums, keepalived_service_name};
+pub use quorum::NotifiedQuorums;
 pub use real_server::NotifiedRealServers;
 
 use crate::model::Vip;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use lvsmesh_core::change::preview::LiveDirectors;
 use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
 use lvsmesh_core::health::service_health::{Facts, Reason};
-use lvsmesh_core::model::{NodeId, SetName, Vip};
+use lvsmesh_core::model::{Member, NodeId, SetName, Vip};
 use lvsmesh_core::state::State;
 
 use crate::fleet::reports::node_status::{
@@ -36,6 +36,12 @@ pub(crate) fn live_directors(
             directors.tracked.insert((SetName::new(set), id), programs);
         }
         unclaimable.push(fitness.unclaimable);
+    }
+    for (id, response) in successful_responses(responses) {
+        if state.member(id).is_some_and(Member::is_director) {
+            let targets = response.notify_targets.iter().map(Into::into).collect();
+            directors.notify_targets.insert(id, targets);
+        }
     }
     for set in state.document().named_sets().chain([&SetName::DEFAULT]) {
         let holder = reported_set_holder(responses, set);

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use lvsmesh_core::doctor::discovery_copies::OwnCopies;
 use lvsmesh_core::doctor::{Finding, OwnInterface, Severity};
 use lvsmesh_core::fleet::peer_paths::Offer;
 use lvsmesh_proto::internal::v1::Links;
@@ -30,6 +31,11 @@ pub struct FailoverReadiness {
     pub(crate) answering_network: Vec<String>,
     /// One finding for each conflicting agent in this network namespace.
     pub(crate) other_agents: Vec<Finding>,
+    /// One finding for each notify setting that names an unknown VIP group or service.
+    pub(crate) unknown_notify_targets: Vec<Finding>,
+    pub(crate) discovery_files: OwnCopies,
+    /// One finding for each of those files that differs from the holder's.
+    pub(crate) differing_files: Vec<Finding>,
     pub(crate) paths: PathStatus,
     pub(crate) interfaces: Vec<OwnInterface>,
 }
@@ -57,6 +63,11 @@ impl PathStatus {
 }
 
 impl FailoverReadiness {
+    /// Returns the ways in which this director would not do what the holder does, or what its operator intends.
+    pub(crate) fn differences(&self) -> impl Iterator<Item = &Finding> {
+        self.unknown_notify_targets.iter().chain(&self.differing_files)
+    }
+
     /// Returns the readiness warnings. Omits missing files on the node that runs the health checks, because that node
     /// reports the actual failures.
     pub(crate) fn warnings(&self, checks: &CheckProgress) -> Vec<String> {

@@ -52,6 +52,7 @@ impl LocalNode {
         let Snapshot { state, readiness, checks, .. } = snapshot;
         let mut warnings = readiness.warnings(checks);
         warnings.extend(readiness.paths.warnings());
+        warnings.extend(readiness.differences().map(|it| it.what.clone()));
         warnings.extend(self.lease.counters.lossy_link_warnings(state));
         warnings.extend_from_slice(&readiness.firewall_drops);
         warnings.extend(readiness.other_agents.iter().map(|it| it.what.clone()));

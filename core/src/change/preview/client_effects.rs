@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::successions::{Succession, successions};
-use super::{Findings, ProjectedState, Usage, addresses, keys, services};
+use super::{Findings, ProjectedState, Usage, addresses, keys, notify_scripts, services};
 use crate::doctor::OwnInterface;
+use crate::doctor::notify_targets::NotifyTarget;
 use crate::document::changed_keys::{self, ChangedKeys};
 use crate::failover::director_ranking::Programs;
 use crate::model::{Document, NodeId, SetName, Vip};
@@ -52,6 +53,8 @@ pub struct LiveDirectors {
     pub own_interfaces: BTreeMap<NodeId, Vec<OwnInterface>>,
     /// The result of each director's unweighted tracked items for a failover set, where it is reported.
     pub tracked: BTreeMap<(SetName, NodeId), Programs>,
+    /// The objects that each director's notify settings name, where they are reported.
+    pub notify_targets: BTreeMap<NodeId, Vec<NotifyTarget>>,
     /// Empty unless the change needs it: see [`NeededDetails`](super::NeededDetails).
     pub usage: BTreeMap<NodeId, Usage>,
 }
@@ -86,6 +89,7 @@ pub fn tried_client_effects(
         findings.complete_pools.get(pool).is_some_and(|all_pass| *all_pass || has_outage)
     };
     effects.extend(unpredictable_keys(old, new, &successions, is_settled));
+    effects.extend(notify_scripts::effects(state, new, directors, &successions));
     // A service that succeeds several can have the same effect on the clients of each.
     let mut descriptions = BTreeSet::new();
     effects.retain(|effect| descriptions.insert(effect.description.clone()));

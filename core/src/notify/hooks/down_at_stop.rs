@@ -3,7 +3,6 @@
 //! The services are given by their names in keepalived's notation, such as `[192.0.2.1]:tcp:80`.
 
 use super::NotifiedRealServers;
-use super::quorum::keepalived_service_name;
 use crate::kernel_diff::ServiceKey;
 use crate::kernel_target::{
     Quorum, RealServerAvailability, quorums, real_server_availability, service_keys,
@@ -21,7 +20,7 @@ pub struct StopNotices {
 }
 
 fn is_listed(services: &[String], key: &ServiceKey) -> bool {
-    services.contains(&keepalived_service_name(key))
+    services.contains(&key.keepalived_name())
 }
 
 /// Returns the calls that report `services` and their real servers as down.

@@ -10,18 +10,7 @@ impl Quorum {
     #[must_use]
     pub fn arguments(&self) -> [String; 3] {
         let state = if self.up { "UP" } else { "DOWN" };
-        ["VS".to_owned(), keepalived_service_name(&self.service), state.to_owned()]
-    }
-}
-
-/// Formats a service's name as keepalived does.
-#[must_use]
-pub fn keepalived_service_name(key: &ServiceKey) -> String {
-    match key {
-        ServiceKey::Address { protocol, address, port } => {
-            format!("[{address}]:{}:{port}", protocol.name())
-        }
-        ServiceKey::Mark { mark, .. } => format!("FWM {mark}"),
+        ["VS".to_owned(), self.service.keepalived_name(), state.to_owned()]
     }
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use super::quorum;
 use crate::kernel_diff::ServiceKey;
 use crate::kernel_target::RealServerAvailability;
 
@@ -18,7 +17,7 @@ impl RealServerAvailability {
         };
         let real_server = format!("[{}]:{protocol}:{}", real_server.ip(), real_server.port());
         let state = if *up { "UP" } else { "DOWN" };
-        ["RS".to_owned(), real_server, quorum::keepalived_service_name(service), state.to_owned()]
+        ["RS".to_owned(), real_server, service.keepalived_name(), state.to_owned()]
     }
 }
 
