@@ -49,6 +49,21 @@ pub(crate) async fn run(fleet: FleetHandle, awaiting_consent: watch::Sender<Vec<
     }
 }
 
+/// Requests the consent of every awaited director except `partner`, for which an admin vouches.
+pub(crate) async fn request_consent_of_others(
+    fleet: &FleetHandle,
+    partner: NodeId,
+) -> Result<(), String> {
+    let state = fleet.applied_state();
+    let awaited = fleet.raft.status.borrow().awaited.clone();
+    for id in awaited.into_iter().filter(|id| *id != partner) {
+        let director = state.member(id).ok_or("the members are changing; try again")?;
+        let position = fleet.raft.last_log_position().await.ok_or("the Raft log is unavailable")?;
+        request_consent(fleet, director, position).await?;
+    }
+    Ok(())
+}
+
 /// Requests `director`'s consent for this node to lead as the only voter. The error explains the wait and remedy.
 async fn request_consent(
     fleet: &FleetHandle,
@@ -68,11 +83,14 @@ async fn request_consent(
         }
         Ok(ConsentResponse { ahead: true, .. }) => Err(restored_disk_message(own_name, other_name)),
         Ok(ConsentResponse { objection, .. }) => Err(format!("{waiting}: {objection}")),
-        Err(error) => Err(format!(
-            "{waiting} ({error}); start {other_name}, or make sure that it is powered off and run \
-             `{}` on {own_name}",
-            lead_alone_command(&fleet.applied_state(), other_name)
-        )),
+        Err(error) => {
+            let is_declared_down = fleet.raft.status.borrow().declared_down == Some(director.id);
+            Err(format!(
+                "{waiting} ({error}); start {other_name}, or make sure that it is powered off and run \
+                 `{}` on {own_name}",
+                lead_alone_command(&fleet.applied_state(), other_name, is_declared_down)
+            ))
+        }
     }
 }
 

@@ -106,6 +106,7 @@ impl RaftStatus {
             voters: &self.voters,
             learners: &self.learners,
             awaited: &self.awaited,
+            declared_down: self.declared_down,
         }
     }
 

@@ -37,7 +37,7 @@ pub(super) fn fork_fault(state: &State, raft: &RaftStatus) -> Option<String> {
 fn sole_voter_reboot_warning(state: &State, stopped: &str, survivor: &str) -> String {
     format!(
         "if {survivor} is rebooted meanwhile, it stays down until {stopped} is back or you run `{}` on it",
-        lead_alone_command(state, stopped)
+        lead_alone_command(state, stopped, false)
     )
 }
 
@@ -88,8 +88,7 @@ pub(super) fn demotion_warning(evidence: Evidence<'_>, member: &Member) -> Optio
     if is_declared_down(evidence, member) {
         return Some(format!(
             "director {name} was declared down, and regains its Raft vote when it returns; until then, no other node \
-             gets a vote, and after a reboot {survivor} needs `{}`",
-            lead_alone_command(state, name)
+             gets a vote, and after a reboot {survivor} needs `lvsctl node down {name}`"
         ));
     }
     if raft.leading && raft.matched.get(&member.id).is_none_or(|index| *index == 0) {

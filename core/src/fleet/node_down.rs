@@ -34,6 +34,8 @@ pub struct Survivor<'a> {
     pub learners: &'a BTreeSet<NodeId>,
     /// The directors whose consent this node needs in order to lead alone.
     pub awaited: &'a BTreeSet<NodeId>,
+    /// The partner in this node's [`Declaration`], if one stands.
+    pub declared_down: Option<NodeId>,
 }
 
 /// Why a node does not declare another down.
@@ -53,7 +55,8 @@ pub enum Obstacle {
 }
 
 impl Survivor<'_> {
-    /// Returns why this node may not declare `partner` down, whether or not the partner is running.
+    /// Returns why this node may not declare `partner` down, whether or not the partner is running. The declaration
+    /// replaces only the partner's consent, so the caller must get that of the other awaited directors.
     #[must_use]
     pub fn obstacle(&self, partner: NodeId) -> Option<Obstacle> {
         if partner == self.id {
@@ -63,7 +66,9 @@ impl Survivor<'_> {
         } else if self.voters.len() == 1 && self.awaited.is_empty() {
             Some(Obstacle::Unnecessary)
         } else if self.voters.len() == 1 {
-            (!self.awaited.iter().eq([&partner])).then_some(Obstacle::NoPair)
+            // A director that has joined during a declaration has had no vote, so the pair is still a pair.
+            let is_pair = self.awaited.len() == 1 || self.declared_down == Some(partner);
+            (!is_pair || !self.awaited.contains(&partner)).then_some(Obstacle::NoPair)
         } else if self.voters.len() > 2 || !self.voters.contains(&partner) {
             Some(Obstacle::NoPair)
         } else {
@@ -95,9 +100,24 @@ mod tests {
         for (voters, learners, awaited, expected) in cases {
             let [voters, learners, awaited] = &[voters, learners, awaited]
                 .map(|ids| ids.iter().copied().map(NodeId).collect::<BTreeSet<_>>());
-            let survivor = Survivor { id: NodeId(1), voters, learners, awaited };
+            let survivor =
+                Survivor { id: NodeId(1), voters, learners, awaited, declared_down: None };
             assert_eq!(survivor.obstacle(NodeId(2)), expected, "{survivor:?}");
             assert_eq!(survivor.obstacle(NodeId(1)), Some(Obstacle::OwnNode));
         }
+    }
+
+    #[test]
+    fn declaration_may_be_repeated_after_another_director_has_joined() {
+        let others = &BTreeSet::from([NodeId(2), NodeId(3)]);
+        let survivor = Survivor {
+            id: NodeId(1),
+            voters: &BTreeSet::from([NodeId(1)]),
+            learners: others,
+            awaited: others,
+            declared_down: Some(NodeId(2)),
+        };
+        assert_eq!(survivor.obstacle(NodeId(2)), None);
+        assert_eq!(survivor.obstacle(NodeId(3)), Some(Obstacle::NoPair));
     }
 }

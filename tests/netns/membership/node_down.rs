@@ -95,8 +95,17 @@ fn director_that_joins_after_the_command_is_named_with_the_remedy() {
 fn rebooted_survivor_with_a_new_director_recovers_by_the_command_that_status_names() {
     let mut cluster = Cluster::start_fleet("auto", Topology::Pair);
     join_director_after_node_down(&mut cluster);
-    let remedy = "after a reboot lvs-1 needs `lvsctl node remove lvs-2 --force`";
+    let remedy = "after a reboot lvs-1 needs `lvsctl node down lvs-2`";
     cluster.wait_for_output(A, "status -o json", 3, remedy);
+    cluster.stop(RS_2.0);
+    reboot(&mut cluster, A);
+    cluster.wait_for_output(A, "node down lvs-2 --yes", 1, "needs the consent of rs-2");
+    cluster.start(RS_2.0);
+    cluster.wait_for_output(A, "vip set web garp.repeat=7", NO_QUORUM, "lvsctl node down lvs-2");
+    cluster.wait_for_output(A, "status", 6, "`lvsctl node down lvs-2` on lvs-1");
+    cluster.wait_for_output(A, "node down lvs-2 --yes", 0, "accepts changes alone");
+    change(&cluster, A, 7);
+
     reboot(&mut cluster, A);
     cluster.wait_for_output(A, "node remove lvs-2 --force --yes", 0, "");
     cluster.wait_for_output(A, "node can-stop lvs-1", 0, "can be stopped");

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Request;
 
 use super::vote_swap::swap_vote;
+use crate::controllers::sole_voter_consent::request_consent_of_others;
 use crate::fleet::calls::call_error::{CallError, require_member};
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
@@ -79,12 +80,18 @@ async fn demote_when_silent(
         let reason = match sign_of_life(fleet, partner) {
             Some(sign) => format!("it still {sign}, so it is running"),
             None if !has_listened_long_enough(fleet) => {
-                "this agent has only just started, and may not have heard it yet; try again".to_owned()
+                "this agent has only just started, and may not have heard it yet; try again"
+                    .to_owned()
             }
-            None if fleet.raft.declare_down(partner.id).await => return Ok(()),
-            None => fleet.raft.fault().unwrap_or_else(|| {
-                "it still sends Raft messages, or a change of the voters was under way when it stopped".to_owned()
-            }),
+            None => {
+                request_consent_of_others(fleet, partner.id).await?;
+                if fleet.raft.declare_down(partner.id).await {
+                    return Ok(());
+                }
+                fleet.raft.fault().unwrap_or_else(|| {
+                    "it still sends Raft messages, or a change of the voters was under way when it stopped".to_owned()
+                })
+            }
         };
         if Instant::now() >= deadline {
             return Err(reason);

@@ -49,9 +49,9 @@ pub(crate) fn restored_disk_message(node: &str, other: &str) -> String {
 }
 
 /// Returns the command with which an admin lets a sole voter lead without the consent of `partner`.
-pub(crate) fn lead_alone_command(state: &State, partner: &str) -> String {
+pub(crate) fn lead_alone_command(state: &State, partner: &str, is_declared_down: bool) -> String {
     let is_pair = state.members().filter(|it| it.is_director()).count() == 2;
-    if is_pair {
+    if is_pair || is_declared_down {
         format!("lvsctl node down {partner}")
     } else {
         format!("lvsctl node remove {partner} --force")
