@@ -4,6 +4,7 @@
 //! Reads the Raft status, the tenure and each node's status, and proposes [`Command::Observed`] with the facts that the
 //! replicated state lacks. [`lvsmesh_core::events::NodeMonitor`] decides when a node counts as unreachable.
 
+mod last_reason;
 mod named_sets;
 mod outages;
 
@@ -28,6 +29,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, Span};
 
+pub(crate) use self::last_reason::last_reason;
 use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local::local_service_health::Observer;
@@ -340,13 +342,15 @@ fn facts_from_status(node: NodeId, response: SelfResponse) -> Vec<Fact> {
     repaired.into_iter().chain(expiry).chain([health_fact]).collect()
 }
 
-/// Returns why the previous holder lost the VIPs, or an empty string if no reason is evident.
+/// Returns why the previous holder lost the VIPs, or an empty string if there was no other holder.
 async fn failover_reason(fleet: &FleetHandle, state: &State) -> String {
     let previous_holder = state.member_by_name(&state.events().reported_state().holder);
-    let Some(other) = previous_holder.filter(|it| it.id != fleet.identity.id) else {
-        return String::new();
-    };
-    query_ineligibility(fleet, other).await.unwrap_or_default()
+    if let Some(other) = previous_holder.filter(|it| it.id != fleet.identity.id)
+        && let Some(reason) = query_ineligibility(fleet, other).await
+    {
+        return reason;
+    }
+    last_reason(state, &SetName::DEFAULT, fleet.identity.id)
 }
 
 /// Returns why each director cannot hold the VIPs.

@@ -18,6 +18,7 @@ use lvsmesh_core::failover::{self, FleetView, Move, Progress, Route, Step};
 use lvsmesh_core::fleet::membership::missing_vote_reason;
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::{Member, NodeId, SetName};
+use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::internal::v1::{SelfResponse, SyncLogRequest};
@@ -26,6 +27,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::Instrument as _;
 
 use crate::config::Config;
+use crate::controllers::cluster_event_recorder::last_reason;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
@@ -303,14 +305,15 @@ async fn record_handover_reason(fleet: &FleetHandle, reason: String) {
         tracing::info!(vips, reason, "preparing to hand over the VIPs");
         let holder = (!state.document().is_all_routed()).then_some(fleet.identity.id);
         let _committed =
-            fleet.raft.propose(Command::Observed(handover_facts(holder, reason))).await;
+            fleet.raft.propose(Command::Observed(handover_facts(&state, holder, reason))).await;
     }
 }
 
 /// Returns the facts that announce a handover. Only a change of the recorded holder consumes the reason, so the
 /// outgoing `holder` is recorded first: otherwise, a move back to the last recorded holder would not count as one.
-fn handover_facts(holder: Option<NodeId>, reason: String) -> Vec<Fact> {
-    let holds = holder.map(|node| Fact::Holds { node, why: String::new() });
+fn handover_facts(state: &State, holder: Option<NodeId>, reason: String) -> Vec<Fact> {
+    let holds =
+        holder.map(|node| Fact::Holds { node, why: last_reason(state, &SetName::DEFAULT, node) });
     holds.into_iter().chain([Fact::Yields { why: reason }]).collect()
 }
 
@@ -540,7 +543,9 @@ mod tests {
     #[test]
     fn crash_takeover_does_not_report_the_reason_of_an_earlier_handover() {
         let holds = |node, why: &str| vec![Fact::Holds { node, why: why.to_owned() }];
-        let requested = |holder| handover_facts(Some(holder), "requested by ann".to_owned());
+        let before = TestFleet::new().state;
+        let requested =
+            |holder| handover_facts(&before, Some(holder), "requested by ann".to_owned());
         let withdrawn = vec![Fact::Yields { why: String::new() }];
         let now = 1_000_000;
         // lvs-2 hands back before its own takeover is recorded.

@@ -59,6 +59,26 @@ fn vip_is_served_and_fails_over_when_promise_duration_is_60_ms() {
 }
 
 #[test]
+fn failover_has_a_reason_although_the_paused_holder_has_recovered() {
+    let fleet = start_fleet("relaxed");
+    let (first, _) = eventually("somebody holds", TIMEOUT, || holder_and_promise(&fleet));
+    let other = if first == LVS_1.0 { LVS_2.0 } else { LVS_1.0 };
+    let recorded = |text: &str| {
+        let events = fleet.ctl.run(&["events"]).out;
+        events.lines().rfind(|line| line.contains(text)).map(str::to_owned)
+    };
+    eventually("the holder is recorded", TIMEOUT, || recorded(&first));
+    let leases = || fleet.agent(other).read_log().matches("lease acquired").count();
+    let before = leases();
+    fleet.lab.pause(&[&first], || {
+        eventually("the standby takes over", TIMEOUT, || (leases() > before).then_some(()));
+    });
+    let moved = format!("moved from {first} to {other}");
+    let event = eventually("the move is recorded", TIMEOUT, || recorded(&moved));
+    assert!(event.split_once(&moved).is_some_and(|(_, why)| why.contains(&first)), "{event}");
+}
+
+#[test]
 fn late_acknowledgements_lengthen_an_adaptive_promise() {
     assert_late_acknowledgements_lengthen_the_promise("adaptive");
 }

@@ -11,7 +11,7 @@ use lvsmesh_core::model::{Member, NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::raw_now;
 
-use super::EventMonitor;
+use super::{EventMonitor, last_reason};
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::reports::node_status::{set_ineligibility, set_tracking_failure};
 
@@ -47,7 +47,7 @@ fn holder_to_record(state: &State, view: &FleetView) -> Option<NodeId> {
     holders.map(|(id, _)| *id).min_by_key(|id| Some(*id) != recorded)
 }
 
-/// Returns why `set` moved to node `to`, or an empty string if no reason is evident.
+/// Returns why `set` moved to node `to`, or an empty string if it had no other holder.
 pub(super) async fn move_reason(
     fleet: &FleetHandle,
     state: &State,
@@ -56,12 +56,13 @@ pub(super) async fn move_reason(
 ) -> String {
     let previous = state.member_by_name(state.events().reported_state().last_holder(set));
     let Some(previous) = previous.filter(|previous| previous.id != to) else {
-        return String::new();
+        return last_reason(state, set, to);
     };
-    if let Some(reason) = fleet.set_handovers.reason(set, to) {
+    // A withdrawn notice has no reason.
+    if let Some(reason) = fleet.set_handovers.reason(set, to).filter(|it| !it.is_empty()) {
         return reason;
     }
-    query_obstacle(fleet, state, set, previous).await.unwrap_or_default()
+    query_obstacle(fleet, state, set, previous).await.unwrap_or_else(|| last_reason(state, set, to))
 }
 
 /// Returns why each director does not hold `set`.
