@@ -151,7 +151,7 @@ pub enum Recover {
         #[command(flatten)]
         common: Common,
     },
-    /// Make this node the only member of its fleet, in a new epoch and with the addresses in agent.toml. All other nodes must be wiped and rejoin. This cannot be undone.
+    /// Make this node the only member of its fleet, in a new epoch and with the addresses in agent.toml. First make sure that the other voters are stopped or powered off. All other nodes must rejoin. This cannot be undone.
     ForceNewFleet {
         /// The fleet's name, as confirmation.
         #[arg(long, value_name = "NAME")]

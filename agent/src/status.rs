@@ -14,6 +14,7 @@ mod expired_certificates;
 pub(crate) mod found_services;
 pub(crate) mod ipvs_table;
 pub(crate) mod local_node;
+mod lost_quorum;
 mod pools;
 mod problems;
 mod recent_change;

@@ -50,8 +50,9 @@ fn describe(status: &StatusResponse) -> Option<Failure> {
         ),
         _ => format!(
             "wait for {names}: changes work again as soon as most voters are back.\n  \
-             If they are gone for good, `lvs-agent recover force-new-fleet` keeps one director. Every other node\n  \
-             must then join again, and recent changes may be lost: see docs/recovery.md."
+             If you cannot wait, make sure that they are powered off. `lvs-agent recover force-new-fleet` then lets\n  \
+             one director go on alone. Every other node must join again, and recent changes may be lost:\n  \
+             see \"Lost quorum\" in docs/recovery.md."
         ),
     };
     let message =

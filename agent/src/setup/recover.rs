@@ -6,7 +6,7 @@
 //! nodes had are lost.
 //!
 //! Nodes of the old epoch are not members of the new fleet, even if a majority of them returns. Their messages are
-//! rejected with "wipe and rejoin", and their lease datagrams are signed with a key that the new fleet does not have.
+//! rejected as superseded, and their lease datagrams are signed with a key that the new fleet does not have.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -91,7 +91,7 @@ impl RecoverError {
             }
             Self::Mistaken { .. } => Some("run `lvs-agent recover inspect` to see the fleet name and the node name".to_owned()),
             Self::Alive(_) => Some(
-                "if they form a majority, no recovery is needed; otherwise stop them (`systemctl stop lvs-agent`), then wipe and rejoin them afterwards".to_owned(),
+                "if they form a majority, no recovery is needed; otherwise stop them (`systemctl stop lvs-agent`), and rejoin them afterwards".to_owned(),
             ),
             Self::Inconsistent(_) | Self::Random(_) => None,
         }

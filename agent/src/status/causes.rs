@@ -17,6 +17,7 @@ use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
 use super::expired_certificates::has_expired_certificate;
+use super::lost_quorum::recovery_step;
 use super::problems::{Problem, Topic};
 use super::sole_voter::waiting_directors_warning;
 use super::summary::join_names;
@@ -498,12 +499,17 @@ impl Evidence<'_> {
         };
         details.dedup();
         errors.extend(details);
+        let mut wait_step =
+            format!("start {list} or repair the network; the fleet then recovers by itself");
+        if symptoms.iter().any(|(problem, _)| problem.topic == Topic::NoQuorum)
+            && let Some(step) = recovery_step(*self)
+        {
+            wait_step += &format!("; {step}");
+        }
         v1::Cause {
             what,
             consequences: errors,
-            next_step: identity_step.or(restart_step).unwrap_or_else(|| {
-                format!("start {list} or repair the network; the fleet then recovers by itself")
-            }),
+            next_step: identity_step.or(restart_step).unwrap_or(wait_step),
             command: format!("lvsctl doctor --local  # on {list}"),
             nodes: names.to_vec(),
             ..v1::Cause::default()

@@ -1,5 +1,6 @@
 //! The engine's entry points, and the settings and timers of its groups.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::context::Context;
@@ -301,6 +302,11 @@ impl Engine {
         let is_leader_heard = input == lease::Input::LeaderHeard;
         let voters =
             if let lease::Input::Voters(voters) = &input { Some(voters.clone()) } else { None };
+        // A node without any voters has learned that it is outside the fleet, whose holder gets no RELINQUISH from it.
+        // The advert makes that holder stop yielding, or announce again, so that clients' caches point to it.
+        if voters.as_ref().is_some_and(BTreeSet::is_empty) {
+            self.for_each_group(now, out, |group, context| group.send_priority_zero(context));
+        }
         self.step_lease(now, input, out);
         if is_leader_heard {
             self.hear_leader(now, FallbackInput::Contact, out);

@@ -1,5 +1,7 @@
 //! The manual's steps that repair, renumber, rename, grow and dissolve the guide's pair, with the package and systemd.
 
+mod lost_quorum;
+
 use std::net::Ipv4Addr;
 use std::time::Duration;
 

@@ -106,7 +106,7 @@ impl NonMember {
                 "on the cloned machine, stop the agent, run `lvs-agent leave`, set a unique name in agent.toml, and run `lvs-agent join ADDRESS`"
             }
             NonMemberKind::Superseded => {
-                "wipe and rejoin: stop the agent there, run `lvs-agent leave`, then `lvs-agent join ADDRESS` with the address of a node in the new epoch"
+                "stop the agent there, and run `lvs-agent join ADDRESS --replace` with an address and a token of the recovered fleet, or `lvs-agent leave` to retire the machine"
             }
         }
     }

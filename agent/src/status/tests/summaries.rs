@@ -236,3 +236,23 @@ fn fault_of_both_directors_is_one_cause_and_a_recent_revision_is_named() {
     assert!(!outline_after(&responses, 15).contains("revision 2"));
     assert!(!outline_after(&healthy_responses(&fleet), 3).contains("revision 2"));
 }
+
+#[test]
+fn only_a_director_without_a_majority_of_three_names_the_recovery() {
+    let fleet = TestFleet::new();
+    let names_recovery = |id: NodeId, voters: &[NodeId], lost: &[NodeId]| {
+        let raft =
+            RaftStatus { id, voters: voters.iter().copied().collect(), ..RaftStatus::default() };
+        let mut responses = healthy_responses(&fleet);
+        responses.extend(lost.iter().map(|id| (*id, refused())));
+        let own = &fleet.state.member(id).unwrap().name;
+        let status = fleet_status(&fleet.state, &raft, &responses, own);
+        let mut steps = summary(&status).causes.iter().map(|cause| &cause.next_step);
+        steps.any(|step| step.contains("force-new-fleet") && step.contains("powered off"))
+    };
+    let all = [LVS_1, LVS_2, WEB_1];
+    assert!(names_recovery(LVS_2, &all, &[LVS_1, WEB_1]));
+    assert!(!names_recovery(LVS_2, &all, &[LVS_1]), "a majority is reachable");
+    assert!(!names_recovery(WEB_1, &all, &[LVS_1, LVS_2]), "a real server");
+    assert!(!names_recovery(LVS_2, &[LVS_1, LVS_2], &[LVS_1, WEB_1]), "a pair");
+}

@@ -156,3 +156,21 @@ fn rejection_needs_a_fatal_difference_and_ends_with_it() {
     director.run(4000);
     assert_eq!(director.group().advert_rejection(director.now), None);
 }
+
+#[test]
+fn holder_that_learns_that_it_is_outside_the_fleet_releases_with_a_priority_zero_advert() {
+    let with_lease = Director::holder(Policy::Strict, web());
+    let mut without_lease = Director::holder(Policy::Vrrp, web());
+    without_lease.is_peer_up = false;
+    without_lease.run(3000);
+    assert!(without_lease.group().is_held_without_lease());
+    for mut holder in [with_lease, without_lease] {
+        holder.take_effects();
+        holder.send(Input::Lease(lease::Input::Voters([].into())));
+        holder.run(5000);
+        let mut effects = holder.take_effects();
+        effects.retain(|it| matches!(it, GroupEffect::Advertise(..) | GroupEffect::Release));
+        let goodbye = GroupEffect::Advertise(advert(0), AdvertKind::Notice);
+        assert_eq!(effects, [goodbye, GroupEffect::Release]);
+    }
+}
