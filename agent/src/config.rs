@@ -31,7 +31,7 @@ pub(crate) use check_programs::Checks;
 use errors::{AddressError, DurationError, KeyError, ValueError};
 pub use join::Join;
 pub(crate) use join::derived_keys_path;
-pub(crate) use lease_timing::{Beat, timing_keys};
+pub(crate) use lease_timing::{Beat, sets_timing, timing_keys};
 pub(crate) use notify::NotifyScript;
 pub(crate) use routing_daemon::RoutingDaemon;
 pub use script::Script;

@@ -315,14 +315,15 @@ async fn execute(
     match command {
         Command::Init { fleet, pair, machine: options, shared, common } => {
             machine.starts_pair = pair;
-            let Started { identity, invitations } = bootstrap::init(machine, &fleet, insecure)
+            let created = bootstrap::init(machine, &fleet, insecure)
                 .map_err(map_error_with_hint(bootstrap::BootstrapError::hint))?;
             edit.keep();
             warn_of_missing_processes(&config);
+            let Started { identity, .. } = &created;
             tracing::info!(fleet, node = identity.name, id = %identity.id, data_dir, "fleet created");
             let started = start_or_advise(&config, &shared, &common).await;
             // The tokens cannot be shown again, so print them even if the start has failed. Ignore a closed pipe.
-            let instructions = instructions_after_init(machine, &options, &shared, &invitations);
+            let instructions = instructions_after_init(machine, &options, &shared, &created);
             drop(io::stdout().write_all(instructions.as_bytes()));
             started?;
         }
@@ -383,7 +384,7 @@ async fn execute(
                 revision = forced.revision,
                 unconfirmed = forced.unconfirmed,
                 left_behind,
-                "this node is now the only member; start its agent, then wipe and rejoin the other nodes"
+                "this node is now the only member; start its agent, then rejoin each other node with `lvs-agent join --replace`"
             );
         }
         Command::Guard { .. }

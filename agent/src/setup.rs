@@ -9,6 +9,7 @@ pub mod doctor;
 pub mod enrol;
 mod error;
 pub(crate) mod fleet_timing;
+mod hypervisor;
 pub(crate) mod initial_ca;
 mod instructions;
 mod join;

@@ -93,7 +93,7 @@ fn start_fleet(
         }
     }
     let options = FleetOptions {
-        timing_profile: String::new(),
+        timing_profile: "default".to_owned(),
         dedicated_directors: true,
         without_witness: matches!(setup, Setup::Pair | Setup::Sets),
         extra_real_servers: if setup == Setup::Pool { &[RS_2.0] } else { &[] },

@@ -21,7 +21,7 @@ const CASES: [(&str, usize); 3] =
 
 fn start_pair(process: &str) -> Fleet {
     let options = Options {
-        timing_profile: String::new(),
+        timing_profile: "default".to_owned(),
         dedicated_directors: true,
         without_witness: true,
         extra_config: format!("[track.process.app]\nprocess = '{process}'\ninterval = '100ms'\n"),

@@ -1,12 +1,12 @@
-//! The first part of `deploy/quickstart`: a failover with default timing. It needs no IPVS, so it runs in real time
-//! wherever the host allows network namespaces.
+//! The first part of `deploy/quickstart`: a failover with the `default` profile. It needs no IPVS, so it runs in real
+//! time wherever the host allows network namespaces.
 
 use std::time::{Duration, Instant};
 
 use lvsmesh_tests::document::{Document, LVS_1, LVS_2, VIP};
 use lvsmesh_tests::fleet::{Options, reference_lab};
 use lvsmesh_tests::probe::{Echo, Prober};
-use lvsmesh_tests::{Fleet, eventually};
+use lvsmesh_tests::{Fleet, eventually, timing};
 
 use super::print::{
     explain_timing, format_duration, is_emulated, print_command, print_heading, print_line,
@@ -17,7 +17,8 @@ pub(crate) fn run_demo() {
         print_heading("A failover in an emulated machine");
         explain_timing();
     } else {
-        print_heading("A failover in real time, with default settings");
+        let profile = timing::profile();
+        print_heading(&format!("A failover in real time, with the `{profile}` timing profile"));
     }
     print_line(
         "Two directors and a witness run in network namespaces. A client sends 1,000 datagrams a second to the VIP.",

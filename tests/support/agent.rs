@@ -46,6 +46,7 @@ pub struct Agent {
     directory: PathBuf,
     run_directory: PathBuf,
     uses_tls: bool,
+    lacks_timing: bool,
     release_directory: Option<PathBuf>,
     max_open_files: Option<u32>,
     trusted_ca: Option<PathBuf>,
@@ -66,6 +67,7 @@ impl Agent {
             directory,
             run_directory: lab.run_directory(&node.name),
             uses_tls: settings.tls.is_some(),
+            lacks_timing: settings.timing_profile.is_empty(),
             release_directory: None,
             max_open_files: None,
             trusted_ca: None,
@@ -253,9 +255,13 @@ impl Agent {
         );
     }
 
-    /// Creates a fleet with this node as its first member.
+    /// Creates a fleet with this node as its first member. Its timing is that of its settings on any host.
     pub fn init(&self, fleet: &str) {
         self.run_subcommand_ok(&["init", "--fleet", fleet]);
+        if self.lacks_timing {
+            // On a virtual machine, `init` has stored a slower timing there.
+            let _absent = std::fs::remove_file(self.data_directory().join("node.toml"));
+        }
     }
 
     /// Fills the data directory from `tests/upgrade/stored/SOURCE`.

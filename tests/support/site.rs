@@ -105,7 +105,7 @@ impl Site {
             let line = token.map_or_else(|| line.to_owned(), |token| line.replace("TOKEN", token));
             let output = map_in_parallel(&targets, |(_, machine)| {
                 let output = machine.run_ok(&line);
-                if line.starts_with("apt install") && timing::profile() != "default" {
+                if line.starts_with("apt install") {
                     machine.run_ok(&format!(
                         "sed -i 's/^#profile = .*/[beat]\\nprofile = {:?}/' /etc/lvsmesh/agent.toml",
                         timing::profile()

@@ -37,13 +37,20 @@ impl Beat {
 /// Name of the profile in which the holder chooses the timing automatically.
 const ADAPTIVE_PROFILE: &str = "adaptive";
 
-/// Adds the timing that the node took from its fleet to the `[beat]` of `file`, unless that sets a timing.
+/// Whether the `[beat]` of `file` has a key that sets the timing.
+pub(crate) fn sets_timing(file: &toml::Table) -> bool {
+    let keys = ["profile", "promise_ms", "lease_ms", "beat_ms"];
+    file.get("beat").is_some_and(|beat| keys.iter().any(|key| beat.get(key).is_some()))
+}
+
+/// Adds the timing that `init` or `join` has stored to the `[beat]` of `file`, unless that sets a timing.
 pub(super) fn add_inherited_timing(file: &mut toml::Table, derived_keys: &toml::Table) {
+    if sets_timing(file) {
+        return;
+    }
     let inherited = derived_keys.get("beat").and_then(toml::Value::as_table);
     let own = file.get_mut("beat").and_then(toml::Value::as_table_mut);
-    if let Some((own, inherited)) = own.zip(inherited)
-        && !["profile", "promise_ms", "lease_ms", "beat_ms"].iter().any(|it| own.contains_key(*it))
-    {
+    if let Some((own, inherited)) = own.zip(inherited) {
         own.extend(inherited.clone());
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Candidate};
 use lvsmesh_core::error_chain::chain;
+use lvsmesh_core::lease::Profile;
 use lvsmesh_core::model::text::is_name;
 use lvsmesh_core::model::{Document, Fleet, Member, NoQuorum, NodeId};
 use lvsmesh_core::state::State;
@@ -88,6 +89,8 @@ pub struct Started {
     pub identity: Identity,
     /// Join tokens for further machines. Empty without the built-in CA.
     pub invitations: Vec<Invitation>,
+    /// The timing profile that was chosen because this is a virtual machine.
+    pub chosen_profile: Option<Profile>,
 }
 
 /// Creates a fleet with this machine as its first node. Uses the built-in CA unless `[tls]` or `insecure` is set.
@@ -122,9 +125,10 @@ pub fn init(machine: &Machine, fleet: &str, insecure: bool) -> Result<Started, B
     let document = machine.starts_pair.then(|| pair_document(fleet, &config.name));
     initial_log::bootstrap_with_document(&log, fleet, candidate(config), join_tokens, document)?;
     machine.save_derived_keys()?;
+    let chosen_profile = machine.choose_timing();
     identity.store(&config.data_dir)?;
     warn_of_missing_addresses(config);
-    Ok(Started { identity, invitations })
+    Ok(Started { identity, invitations, chosen_profile })
 }
 
 /// Returns the first revision of a pair.

@@ -22,8 +22,8 @@ pub struct SharedOptions {
     /// with a check every 100 ms. May be repeated.
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub track_process: Vec<String>,
-    /// The timing profile, which sets `beat.profile` in agent.toml. `relaxed` suits virtual machines. Without it and
-    /// without a timing in agent.toml, `join` takes the fleet's.
+    /// The timing profile, which sets `beat.profile` in agent.toml. Without it and without a timing in agent.toml,
+    /// `init` chooses `relaxed` on a virtual machine, and `join` takes the fleet's.
     #[arg(long, value_name = "PROFILE", value_parser = ["fast", "default", "relaxed", "wan", "adaptive"])]
     pub profile: Option<String>,
     /// Enable and start the agent with systemd, and wait until this node has caught up with the fleet.
@@ -158,10 +158,11 @@ fn edit_text(
     Ok(if edited == unedited { text.to_owned() } else { with_line_ends_of(text, edited) })
 }
 
-/// Returns the text with these keys under `[beat]`.
+/// Returns the text with only these keys under `[beat]`.
 pub(super) fn with_beat_keys(text: &str, keys: &[(&str, Value)]) -> Result<String, String> {
     let mut file: DocumentMut =
         text.parse().map_err(|error: TomlError| error.message().to_owned())?;
+    file.remove("beat");
     for (key, value) in keys {
         set_value(&mut section(&mut file, &["beat"])?[*key], value.clone());
     }

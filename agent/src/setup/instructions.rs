@@ -1,8 +1,10 @@
-//! What `lvs-agent init` prints: the address that it has picked, and the commands with which other machines join.
+//! What `lvs-agent init` prints: the address and timing that it has picked, and the commands with which other machines join.
 
+use lvsmesh_core::lease::Profile;
 use lvsmesh_core::model::Role;
 
 use super::address_checks::alternative_addresses;
+use super::bootstrap::Started;
 use super::config_edits::SharedOptions;
 use super::initial_ca::Invitation;
 use super::machine_config::{Machine, MachineOptions};
@@ -16,9 +18,10 @@ pub fn instructions_after_init(
     machine: &Machine,
     options: &MachineOptions,
     shared: &SharedOptions,
-    invitations: &[Invitation],
+    started: &Started,
 ) -> String {
-    let mut text = String::new();
+    let Started { invitations, chosen_profile, .. } = started;
+    let mut text = chosen_profile.map(timing_note).unwrap_or_default();
     if options.address.is_none() && machine.lacked_address() {
         text += &address_note(machine);
     }
@@ -29,6 +32,14 @@ pub fn instructions_after_init(
         text += &join_commands(machine, shared, invitations);
     }
     text
+}
+
+fn timing_note(profile: Profile) -> String {
+    format!(
+        "This is a virtual machine, so the fleet uses the timing profile `{}`, which tolerates short pauses.\n\
+         For faster failovers, set `profile = \"default\"` under `[beat]` in each agent.toml, and restart the agents.\n\n",
+        profile.name()
+    )
 }
 
 fn address_note(machine: &Machine) -> String {

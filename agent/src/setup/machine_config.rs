@@ -10,11 +10,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use lvsmesh_core::error_chain::chain;
+use lvsmesh_core::lease::Profile;
 use lvsmesh_core::model::Role;
 use lvsmesh_proto::internal::v1::TimingKeys;
 
 use super::config_file::{create_file, encode, read_text, replace_file};
 use super::fleet_timing;
+use super::hypervisor::has_hypervisor;
 use super::own_address::{detect_own_address, source_address_for};
 use crate::config::{self, Config, ConfigError, Fault};
 use crate::node::private_file;
@@ -238,9 +240,16 @@ impl Machine {
 
     /// Stores the fleet's timing, unless the machine has its own. Call it after [`Self::save_derived_keys`].
     pub(super) fn adopt_timing(&self, keys: Option<&TimingKeys>) {
-        if let Some((path, keys)) = self.config_path.as_ref().zip(keys) {
-            fleet_timing::adopt_timing(&self.config, path, keys);
+        if let Some(path) = &self.config_path {
+            fleet_timing::adopt_timing(&self.config.data_dir, path, keys);
         }
+    }
+
+    /// Like [`Self::adopt_timing`], for the first node of a fleet. Returns the profile that suits its hardware, if that
+    /// is not the default.
+    pub(super) fn choose_timing(&self) -> Option<Profile> {
+        let path = self.config_path.as_ref()?;
+        fleet_timing::choose_timing(&self.config.data_dir, path, has_hypervisor())
     }
 
     /// Returns whether `agent.toml` had no address.

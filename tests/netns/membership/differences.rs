@@ -87,5 +87,7 @@ fn replacement_takes_the_fleets_timing_and_the_replaced_nodes_roles() {
     agent.run_subcommand_ok(&join);
     let config = read_config();
     assert!(config.contains(r#"roles = ["realserver"]"#), "{config}");
-    assert!(config.contains(r#"profile = "relaxed""#), "{config}");
+    assert!(!config.contains("profile"), "{config}");
+    let stored = std::fs::read_to_string(agent.data_directory().join("node.toml")).unwrap();
+    assert!(stored.contains(r#"profile = "relaxed""#), "{stored}");
 }
