@@ -53,8 +53,10 @@ impl Feature {
         Self::new(12, "new real servers that do not wait while their pool needs them");
     pub const PERSISTENT_DRAIN: Self =
         Self::new(12, "removed real servers that drain in persistent TCP services too");
-    pub const CROWDED_HASH_TABLES: Self =
-        Self::new(12, "`mh` tables that work with many drained servers, and with the largest pools");
+    pub const CROWDED_HASH_TABLES: Self = Self::new(
+        12,
+        "`mh` tables that work with many drained servers, and with the largest pools",
+    );
 
     pub const ALL: &[Self] = &[
         Self::NARROW_FORWARDING,

@@ -95,7 +95,10 @@ fn discovery_file_that_differs_from_the_holders_is_a_warning_until_it_is_replace
     }
     let pool = |name: &str| {
         let path = shared.join(format!("{name}.json"));
-        format!("{{ name: {name}, discovery: {{ file: {{ path: {} }} }} }}", path.display())
+        format!(
+            "{{ name: {name}, check: none, discovery: {{ file: {{ path: {} }} }} }}",
+            path.display()
+        )
     };
     let pools_and_services = format!("pools: [{}, {}]\n", pool("stale"), pool("same"));
     let document = Document { pools_and_services, ..cluster.document() };
