@@ -23,7 +23,21 @@ async fn lost_service_fails_the_import_and_the_rest_is_printed() {
         "{}",
         imported.stderr
     );
-    assert_eq!(run_lvsctl(&["import", "keepalived", "--strict", &path]).await.code, 3);
+    assert_eq!(run_lvsctl(&["import", "keepalived", &path]).await.code, 1);
+}
+
+#[tokio::test]
+async fn import_that_writes_nothing_or_loses_a_service_exits_with_1_by_default() {
+    let (directory, unplaced) = write_temp_file(SERVICE);
+    let out = directory.path().join("out");
+    let empty =
+        run_lvsctl(&["import", "keepalived", "--out", out.to_str().unwrap(), &unplaced]).await;
+    assert_eq!((empty.code, out.exists()), (1, false), "{}", empty.stderr);
+
+    let (_directory, rules) = write_temp_file("-A -t 192.0.2.1:80 -s rr\n-A -t nowhere -s rr\n");
+    let partial = run_lvsctl(&["import", "ipvsadm", "--vip-interface", "eth0", &rules]).await;
+    assert_eq!(partial.code, 1, "{}", partial.stderr);
+    assert!(partial.stdout.contains("192.0.2.1"), "{}", partial.stdout);
 }
 
 #[tokio::test]

@@ -262,11 +262,10 @@ fn render_import(
         (false, false) => (stdout, "the document is incomplete"),
         (true, _) => (String::new(), "the input contains nothing that can be imported"),
     };
-    let exit_code = inexact.map_or(Exit::Failed, |it| it.exit_code);
     let mut failure =
-        Failure::new(exit_code, message).with_details(abridged(&report.errors, MAX_SHOWN_ERRORS));
+        Failure::failed(message).with_details(abridged(&report.errors, MAX_SHOWN_ERRORS));
     if report.errors.is_empty() {
         failure.details.extend(report.reason());
     }
-    Ok(Outcome { stdout, stderr: stderr + &failure.render(), exit_code })
+    Ok(Outcome { stdout, stderr: stderr + &failure.render(), exit_code: failure.exit_code })
 }

@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use lvsmesh_core::model::{Attach, Document, MAIN_TABLE, Vip};
 use lvsmesh_core::vip_engine::prefix_candidates;
 
-use super::interpret::DirectorConfig;
+use super::interpret::{DirectorConfig, VrrpInstance};
 use crate::import::behaviour_differences::abbreviate_list;
 use crate::import::report::Report;
 use crate::import::statement_results::Outcomes;
@@ -29,8 +29,9 @@ pub(super) fn keep_prefixes(
     let routes = instances.iter().flat_map(|it| &it.routes);
     let default_routes = routes.filter(|line| line.item.to.prefix_len() == 0);
     let gateways = Vec::from_iter(default_routes.filter_map(|it| Some((it.item.via?, it))));
+    let is_foreign = |subnet: &IpNet| !own_addresses.iter().any(|it| subnet.contains(it));
+    report_lost_sources(&instances, is_foreign, outcomes);
     for vip in &mut document.vips {
-        let is_foreign = |subnet: &IpNet| !own_addresses.iter().any(|it| subnet.contains(it));
         let uplink = ipv4_subnets(vip).filter(is_foreign).find_map(|subnet| {
             let in_subnet = gateways.iter().filter(|(it, _)| subnet.contains(it));
             let &(_, route) = in_subnet.min_by_key(|(_, it)| it.item.table != MAIN_TABLE)?;
@@ -58,6 +59,29 @@ pub(super) fn keep_prefixes(
         }
         vip.keep_prefix =
             vip.attach == Attach::Address && ipv4_subnets(vip).any(|it| is_foreign(&it));
+    }
+}
+
+/// Reports the addresses with `noprefixroute` whose subnet has a route's gateway. They are imported without their
+/// prefix, by which the kernel would choose them as the source.
+fn report_lost_sources(
+    instances: &[&VrrpInstance],
+    is_foreign: impl Fn(&IpNet) -> bool,
+    outcomes: &mut Outcomes,
+) {
+    let routes = instances.iter().flat_map(|it| &it.routes);
+    let gateways = Vec::from_iter(routes.filter_map(|line| line.item.via));
+    let addresses = instances.iter().flat_map(|it| &it.addresses);
+    for line in addresses.filter(|it| !it.has_prefix_route && it.address.is_ipv4()) {
+        let subnet = line.prefix.and_then(|length| IpNet::new(line.address, length).ok());
+        let Some(subnet) = subnet.filter(&is_foreign) else { continue };
+        if let Some(gateway) = gateways.iter().find(|it| subnet.contains(*it)) {
+            let note = format!(
+                "{subnet} has `noprefixroute` and becomes a /32, so neither `masquerade` nor a route without `src` \
+                 prefers it towards {gateway}: use `snat` and `src`"
+            );
+            outcomes.mark_behaviour_change(line.statement_id, note);
+        }
     }
 }
 

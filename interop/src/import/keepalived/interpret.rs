@@ -282,6 +282,9 @@ fn parse_sync_daemon(node: &Node, outcomes: &mut Outcomes) -> Option<SyncDaemon>
                     daemon.instance_name = Some(other.to_owned());
                 } else if let Ok(id) = other.parse() {
                     daemon.sync_id = Some(id);
+                } else {
+                    let note = format!("keepalived ignores the unknown option `{other}`");
+                    outcomes.mark_corrected(node.id, note);
                 }
                 true
             }

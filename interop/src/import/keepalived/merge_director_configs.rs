@@ -381,7 +381,8 @@ impl MergedGroup {
         let Placement { failover_set, directors, preference, .. } = self.placement;
         let VrrpInstance { name, interface, addresses, garp, statement_id, routes, rules, .. } =
             self.instance;
-        let prefixes = addresses.iter().filter_map(|it| Some((it.address, it.prefix?))).collect();
+        let with_route = addresses.iter().filter(|it| it.has_prefix_route);
+        let prefixes = with_route.filter_map(|it| Some((it.address, it.prefix?))).collect();
         if let Peers::Unicast(peers) = &mut vrrp.peers {
             // Keep the directors' own addresses as peers, because they may join the fleet with other addresses.
             peers.truncate(*limits::UNICAST_PEERS.end());

@@ -15,6 +15,7 @@ mod mail;
 mod merging;
 mod newer_keywords;
 mod omega;
+mod options;
 mod other_setups;
 mod parser_rules;
 mod prefixes;

@@ -12,6 +12,12 @@ use crate::import::statement_results::Outcomes;
 /// Priority that keepalived gives to a file's first rule of each family that has none.
 const FIRST_RULE_PRIORITY: u32 = 16384;
 
+/// The spellings of the default scope of an address or a route.
+pub(super) const GLOBAL_SCOPE: [&str; 3] = ["global", "universe", "0"];
+
+/// Route protocols that say nothing about a route's purpose, unlike those chosen for a routing daemon's filter.
+const GENERIC_PROTOCOLS: [&str; 4] = ["kernel", "boot", "static", "keepalived"];
+
 /// A line of `virtual_routes` or `virtual_rules`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RoutingLine<T> {
@@ -60,11 +66,43 @@ pub(super) fn parse_routes(instance: &Node, outcomes: &mut Outcomes) -> Vec<Rout
             Ok(route)
         });
         match route {
-            Ok(route) => routes.push(RoutingLine::new(route, line)),
+            Ok(route) => {
+                report_scope_and_protocol(line, &route, outcomes);
+                routes.push(RoutingLine::new(route, line));
+            }
             Err(reason) => outcomes.mark_unsupported(line.id, reason),
         }
     }
     routes
+}
+
+/// Reports the options that the document has no key for. The scope follows from the gateway, and the protocol is
+/// lvsmesh's own.
+fn report_scope_and_protocol(line: &Node, route: &VipRoute, outcomes: &mut Outcomes) {
+    let value_of = |options: &[&str]| {
+        let pair = line.words.windows(2).rfind(|pair| options.contains(&pair[0].as_str()))?;
+        Some(pair[1].as_str())
+    };
+    let is_kept = |scope: &&str| {
+        GLOBAL_SCOPE.contains(scope) || (["link", "253"].contains(scope) && route.via.is_none())
+    };
+    // IPv6 routes have no scope.
+    if let Some(scope) = value_of(&["scope"]).filter(|it| route.to.addr().is_ipv4() && !is_kept(it))
+    {
+        let note = format!(
+            "a route's `scope {scope}` is not supported: the scope follows from the gateway"
+        );
+        outcomes.mark_behaviour_change(line.id, note);
+    }
+    if let Some(protocol) = value_of(&["proto", "protocol"]) {
+        let note = format!(
+            "the route has protocol 77 instead of {protocol}: adapt a routing daemon that selects routes by it"
+        );
+        match GENERIC_PROTOCOLS.contains(&protocol) {
+            true => outcomes.mark_changed(line.id, note),
+            false => outcomes.mark_behaviour_change(line.id, note),
+        }
+    }
 }
 
 /// Parses the rules of an instance, like [`parse_routes`].
@@ -133,7 +171,7 @@ fn parse_route(words: &[String]) -> Result<VipRoute, String> {
             "src" => route.source = Some(parse_value(next_value()?)?),
             "metric" | "priority" | "preference" => route.metric = parse_value(next_value()?)?,
             "table" => route.table = parse_table(next_value()?)?,
-            // The scope follows from the gateway, and the protocol is lvsmesh's own.
+            // See `report_scope_and_protocol`.
             "scope" | "proto" | "protocol" => drop(next_value()?),
             "blackhole" => route.blackhole = true,
             "onlink" => route.onlink = true,

@@ -104,6 +104,8 @@ pub(crate) struct VirtualAddress {
     pub address: IpAddr,
     /// The prefix length, or `None` for a host address.
     pub prefix: Option<u8>,
+    /// Whether the address brings a route to its subnet. `noprefixroute` clears it.
+    pub has_prefix_route: bool,
     /// The address's interface, if it differs from the instance's.
     pub interface: Option<String>,
     /// Whether adverts omit the address.
@@ -336,6 +338,9 @@ fn parse_virtual_address(
     };
     let prefix = Some(prefix).filter(|prefix| (1..host_prefix_len).contains(prefix));
     let (mut other_interface, mut label, mut is_tracked) = (None, None, true);
+    let mut has_prefix_route = true;
+    let mut has_vmac_option = false;
+    let mut lost_options = Vec::new();
     let mut words = line.words.iter().skip(1);
     while let Some(word) = words.next() {
         match word.as_str() {
@@ -351,14 +356,30 @@ fn parse_virtual_address(
             "nodad" if address.is_ipv6() => {}
             "no_track" => is_tracked = false,
             "label" => label = words.next().cloned(),
+            "noprefixroute" => has_prefix_route = false,
+            "use_vmac" => has_vmac_option = true,
             "brd" | "broadcast" | "scope" | "peer" | "preferred_lft" | "track_group" => {
                 let value = words.next().map_or("", String::as_str);
-                notes.push(format!("{word} {value} is ignored"));
+                match is_harmless_option(word, value, address) {
+                    true => notes.push(format!("{word} {value} is ignored")),
+                    false => lost_options.push(format!("{word} {value}")),
+                }
             }
-            other => notes.push(format!("{other} is ignored")),
+            other => lost_options.push(other.to_owned()),
         }
     }
+    if !has_prefix_route && prefix.is_some() {
+        notes.push("imported without its prefix length, because of `noprefixroute`".to_owned());
+    }
     let mut other_interface = other_interface.filter(|name| Some(name.as_str()) != interface);
+    let loses_virtual_mac = has_vmac_option && (!has_virtual_mac || other_interface.is_some());
+    if loses_virtual_mac {
+        notes.push(
+            "an address's `use_vmac` is not supported: the holder answers with its own MAC address"
+                .to_owned(),
+        );
+    }
+    notes.extend(lost_options.iter().map(|it| format!("an address's `{it}` is not supported")));
     // No ARP request arrives on these devices. The kernel answers for their addresses on the other interfaces.
     let hidden_device = other_interface.take_if(|name| ["lo", "tunl0"].contains(&name.as_str()));
     if let Some(name) = &hidden_device {
@@ -390,7 +411,8 @@ fn parse_virtual_address(
              connections to it fail. If they need it, set `vrrp.virtual_mac: false` and `attach: address`"
         ));
     }
-    if hidden_device.is_some() || is_only_gateway || untracked_interface.is_some() {
+    let loses_option = loses_virtual_mac || !lost_options.is_empty();
+    if loses_option || hidden_device.is_some() || is_only_gateway || untracked_interface.is_some() {
         outcomes.mark_behaviour_change(line.id, notes.join("; "));
     } else if !notes.is_empty() {
         outcomes.mark_changed(line.id, notes.join("; "));
@@ -398,12 +420,25 @@ fn parse_virtual_address(
     Some(VirtualAddress {
         address,
         prefix,
+        has_prefix_route,
         interface: other_interface,
         is_excluded,
         label,
         is_tracked,
         statement_id: line.id,
     })
+}
+
+/// Whether an address behaves the same without this option.
+fn is_harmless_option(option: &str, value: &str, address: IpAddr) -> bool {
+    match option {
+        "brd" | "broadcast" => true,
+        // The scope of an IPv6 address follows from the address.
+        "scope" => address.is_ipv6() || routing::GLOBAL_SCOPE.contains(&value),
+        // keepalived applies it only to IPv6.
+        "preferred_lft" => address.is_ipv4(),
+        _ => false,
+    }
 }
 
 /// Returns why an address cannot have this label.
