@@ -108,6 +108,44 @@ fn outage_needs_a_typed_yes_or_the_option_and_so_does_bringing_it_back() {
 }
 
 #[test]
+fn restoring_an_earlier_document_names_its_outages() {
+    let cluster = Cluster::start_fleet("strict", Topology::Pair);
+    let ctl = cluster.ctl(LVS_1.0);
+    let snapshot = ctl.directory.join("before.snapshot");
+    succeed(&ctl, &format!("snapshot save {}", snapshot.display()));
+    succeed(&ctl, &format!("{RENUMBER} --yes --wait ready"));
+    let outage = format!("no longer serves {MISTYPED_VIP}");
+
+    let restore = format!("snapshot restore {}", snapshot.display());
+    let declined = answer(&ctl, &restore, "n\n");
+    assert!(declined.code == 1 && declined.out.contains(&outage), "{declined:?}");
+    let preview = run(&ctl, &format!("{restore} --dry-run"));
+    assert!(preview.code == 3 && preview.err.contains(&outage), "{preview:?}");
+
+    let rollback = run(&ctl, "rollback");
+    assert!(rollback.code == 0 && rollback.err.contains(&outage), "{rollback:?}");
+    assert!(!has_mistyped_vip(&ctl));
+}
+
+#[test]
+fn terminal_asks_only_about_a_harmless_removal_that_the_command_does_not_name() {
+    let cluster = Cluster::start_fleet("strict", Topology::Pair);
+    let ctl = cluster.ctl(LVS_1.0);
+    succeed(&ctl, "pool add spare check=none");
+    for host in [51, 52] {
+        succeed(&ctl, &format!("realserver add 192.168.3.{host}:80 --pool spare"));
+    }
+    let implied = answer(&ctl, "pool set spare real_servers=[]", "n\n");
+    assert!(implied.code == 1 && implied.out.contains("remove 2 real servers"), "{implied:?}");
+    for line in ["realserver remove 192.168.3.51:80", "pool remove spare"] {
+        // A question would wait for ever.
+        let line = format!("timeout --foreground 60 {}", command_line(&ctl, line));
+        let output = run_shell_in_terminal(&ctl, &line, "");
+        assert!(output.code == 0 && !output.out.contains("[y/N]"), "{output:?}");
+    }
+}
+
+#[test]
 fn nobody_is_asked_through_a_pipe_in_the_background_or_before_waiting_input() {
     let cluster = Cluster::start_fleet("strict", Topology::Pair);
     let ctl = cluster.ctl(LVS_1.0);

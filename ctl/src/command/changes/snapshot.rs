@@ -6,17 +6,18 @@ use std::fs;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use lvsmesh_core::model::Document;
 use lvsmesh_proto::backup::{self, Backup};
 use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::get::call_get_fresh;
-use super::submit_revision::{self, RunMode};
+use super::submit_revision::{self, ChangeOptions, ChangeRequest, RunMode};
 use crate::client::Client;
 use crate::command::consent::{self, shortened};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Format, Outcome, format_output};
+use crate::output::{Format, Outcome, format_output, print_stderr};
 use crate::private_file::write_private;
 use crate::render;
 use interventions::Interventions;
@@ -197,6 +198,16 @@ async fn restore_snapshot(
         let json = submit_revision::result_json(response, mode);
         format_output(format, &json, || submit_revision::render_result(response, mode))
     };
+    let change = ChangeRequest {
+        document: Document::clone(backup.state.declared_document()),
+        expected_revision: Some(current.revision),
+        change_options: ChangeOptions::default(),
+    };
+    let outages =
+        if preview.unchanged { Vec::new() } else { change.describe_outages(client).await };
+    if args.yes || args.dry_run {
+        outages.iter().for_each(|line| print_stderr(line));
+    }
     if preview.unchanged || args.dry_run {
         let pending = !preview.unchanged;
         let text = format_result(&preview, RunMode::DryRun)?;
@@ -213,7 +224,7 @@ async fn restore_snapshot(
             backup.state.fleet(),
         );
         let warnings = submit_revision::collect_warnings(&preview);
-        let details = [shortened("", &preview.changes), shortened("warning: ", &warnings)];
+        let details = [shortened("", &preview.changes), shortened("warning: ", &warnings), outages];
         consent::require(&harm, &details.concat())?;
     }
     // They precede the document, so that a drained server never gets a connection.

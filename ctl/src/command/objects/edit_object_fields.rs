@@ -142,7 +142,8 @@ pub(crate) async fn submit_settings(
 
 impl Remove {
     pub(crate) async fn run(self, kind: ObjectKind, options: &Options) -> Result<Outcome, Failure> {
-        let Self { name, change_options } = self;
+        let Self { name, mut change_options } = self;
+        change_options.names_removal = true;
         let description = format!("remove {} {name}", kind.display_name);
         submit_edit(options, change_options, &description, |document, version| {
             remove_object(document, version, kind, &name)

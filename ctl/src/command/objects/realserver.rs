@@ -158,7 +158,8 @@ impl Realserver {
                 let change = RealServerChange::SetWeight(weight);
                 selector.submit_change(options, change_options, &description, change).await
             }
-            Self::Remove(Remove { selector, change_options }) => {
+            Self::Remove(Remove { selector, mut change_options }) => {
+                change_options.names_removal = true;
                 let description = format!("remove {}", selector.which);
                 let change = RealServerChange::Remove;
                 selector.submit_change(options, change_options, &description, change).await

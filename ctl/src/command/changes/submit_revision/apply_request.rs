@@ -43,6 +43,10 @@ pub(crate) struct ChangeOptions {
     #[arg(skip)]
     pub(crate) is_rollback: bool,
 
+    /// Set if the command names the objects that it removes, so that their removal is no surprise.
+    #[arg(skip)]
+    pub(crate) names_removal: bool,
+
     /// Whether this command has tried its change. The copies for its retries share the value.
     #[arg(skip)]
     pub(crate) was_tried: Arc<AtomicBool>,

@@ -1,6 +1,7 @@
 //! The checks before a change is sent: `--max-delete`, `--refuse-outage`, and consent to whatever harm its plan shows.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use lvsmesh_common::consent::can_ask;
 use lvsmesh_proto::v1;
@@ -15,6 +16,9 @@ use crate::command::consent::{self, shortened};
 use crate::command::operations::upgrade::fetch_upgrade_status;
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
+
+/// Maximum time that a rollback waits for its plan.
+const ROLLBACK_PLAN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Something that a change would do, and that needs consent.
 struct Harm {
@@ -47,7 +51,10 @@ impl ChangeRequest {
         let is_retry = options.was_tried.load(Ordering::Relaxed);
         let is_tried = options.refuse_outage || (needs_consent && can_try && !is_retry);
         let plan = match options.is_rollback && !options.refuse_outage && !options.dry_run {
-            true => None,
+            true => {
+                self.print_rollback_outages(client).await;
+                None
+            }
             false => self.plan(client, is_tried).await?,
         };
         let is_decisive = needs_consent || options.refuse_outage;
@@ -73,6 +80,23 @@ impl ChangeRequest {
         Ok(planned_revision.into_iter().chain(base.map(|it| it.revision)).min())
     }
 
+    /// Prints the outages that a rollback causes. A slow or failed plan does not stop the rollback.
+    async fn print_rollback_outages(&self, client: &Client) {
+        let lines =
+            tokio::time::timeout(ROLLBACK_PLAN_TIMEOUT, self.describe_outages(client)).await;
+        for line in lines.unwrap_or_else(|_| vec![unchecked_warning("its plan takes too long")]) {
+            print_stderr(&line);
+        }
+    }
+
+    /// Returns a line for each predicted outage, or else a warning that the plan has failed.
+    pub(crate) async fn describe_outages(&self, client: &Client) -> Vec<String> {
+        match client.call(self.plan_request(false), ControlClient::plan).await {
+            Ok(plan) => shortened("OUTAGE: ", &plan.outages),
+            Err(failure) => vec![unchecked_warning(&failure.message)],
+        }
+    }
+
     async fn harms(
         &self,
         client: &Client,
@@ -85,8 +109,9 @@ impl ChangeRequest {
         if !plan.outages.is_empty() {
             add("cause an outage".to_owned(), shortened("OUTAGE: ", &plan.outages));
         }
-        // A person is also asked about a few removals, which a script makes without an option.
-        let max_unasked = if can_ask() { 0 } else { MAX_UNASKED_REMOVALS };
+        // A person is also asked about a few removals that the command does not name. A script needs no option.
+        let max_unasked =
+            if can_ask() && !options.names_removal { 0 } else { MAX_UNASKED_REMOVALS };
         if removals.total() > options.max_delete.unwrap_or(max_unasked) {
             add(format!("remove {}", removals.describe()), shortened("", &plan.changes));
         }
@@ -176,13 +201,8 @@ impl ChangeRequest {
         }
     }
 
-    /// Returns `None` if the plan takes too long, and `--yes` has consented to whatever it would show.
-    async fn plan(
-        &self,
-        client: &Client,
-        try_change: bool,
-    ) -> Result<Option<v1::PlanResponse>, Failure> {
-        let request = v1::PlanRequest {
+    fn plan_request(&self, try_change: bool) -> v1::PlanRequest {
+        v1::PlanRequest {
             document: Some(v1::Document::from(&self.document)),
             expected_revision: self.expected_revision,
             drain_ms: self.change_options.drain_ms(),
@@ -192,7 +212,16 @@ impl ChangeRequest {
             file_revision: self.change_options.file_revision(),
             file_request_prefix: file_request_prefix(),
             ..v1::PlanRequest::default()
-        };
+        }
+    }
+
+    /// Returns `None` if the plan takes too long, and `--yes` has consented to whatever it would show.
+    async fn plan(
+        &self,
+        client: &Client,
+        try_change: bool,
+    ) -> Result<Option<v1::PlanResponse>, Failure> {
+        let request = self.plan_request(try_change);
         super::check_request_len(&request)?;
         match client.call(request, ControlClient::plan).await {
             Err(failure) if failure.exit_code == Exit::TimedOut => {
@@ -210,6 +239,10 @@ impl ChangeRequest {
             result => result.map(Some),
         }
     }
+}
+
+fn unchecked_warning(cause: &str) -> String {
+    format!("warning: the change was not checked for outages: {cause}")
 }
 
 fn refuse_outages(plan: &v1::PlanResponse) -> Result<(), Failure> {
