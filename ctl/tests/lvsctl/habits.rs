@@ -133,6 +133,46 @@ async fn rollback_without_a_number_undoes_the_last_change_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rollback_prints_its_outages_and_needs_no_plan() {
+    let fleet = Fleet::with_document(DOCUMENT).await;
+    let outages = vec!["vips/mail: removed".to_owned()];
+    fleet.agent.script.respond(v1::PlanResponse { outages, ..Default::default() });
+    let output = fleet.succeed("rollback 1").await;
+    assert!(output.contains("OUTAGE: vips/mail: removed\n"), "{output}");
+
+    fleet.agent.recorded.lock().unwrap().last_apply = None;
+    fleet.agent.script.fail::<v1::PlanResponse>(Status::internal("no plan"));
+    let output = fleet.succeed("rollback 1").await;
+    assert!(output.contains("not checked for outages"), "{output}");
+    assert!(fleet.agent.recorded.lock().unwrap().last_apply.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn export_without_the_agent_config_fails_for_a_director_with_tracking_or_scripts() {
+    let fleet = Fleet::with_document(DOCUMENT).await;
+    let (_directory, config) = write_temp_file("");
+    let mut status = pair_status();
+    let process =
+        v1::TrackedItem { kind: "process".into(), name: "haproxy".into(), ..Default::default() };
+    status.nodes[0].tracked = vec![process];
+    let mut with_scripts = status.clone();
+    with_scripts.nodes[1].has_notify_scripts = true;
+    for (status, options, lost) in [
+        (&status, "--node lvs-1".to_owned(), Some("the tracking of lvs-1")),
+        (&status, "--node lvs-1 --no-strict".to_owned(), None),
+        (&status, format!("--node lvs-1 --agent-config {config}"), None),
+        (&status, "--node lvs-2".to_owned(), None),
+        (&with_scripts, "--node lvs-2".to_owned(), Some("the notify scripts of lvs-2")),
+    ] {
+        fleet.agent.script.respond(status.clone());
+        let output = fleet.run(&format!("export keepalived {options}")).await;
+        assert!(output.stdout.contains("vrrp_instance"), "{options}: {}", output.stderr);
+        assert_eq!(output.code, if lost.is_some() { 3 } else { 0 }, "{options}: {}", output.stderr);
+        assert!(lost.is_none_or(|it| output.stderr.contains(it)), "{}", output.stderr);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn explain_of_a_vip_group_gives_each_directors_standing() {
     let document = "fleet: {name: blue, no_quorum: auto}\nvips:\n\
         - {name: www, addresses: [192.0.2.100], interface: eth0, preference: [lvs-1], vrrp: {vrid: 51}}\n";

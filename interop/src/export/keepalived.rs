@@ -36,15 +36,20 @@ pub struct ExportContext {
     pub numbered_interfaces: Vec<String>,
 }
 
-/// Exports the keepalived.conf of director `node`, by default the most preferred director.
+/// Returns the director to export for if none is named: the most preferred one.
+#[must_use]
+pub fn default_director<'a>(document: &'a Document, context: &'a ExportContext) -> Option<&'a str> {
+    let preferred = document.vips.iter().flat_map(|vip| &vip.preference).next();
+    preferred
+        .or(context.agent.name.as_ref())
+        .or_else(|| document.held().flat_map(|vip| &vip.directors).next())
+        .or_else(|| context.directors.keys().next())
+        .map(String::as_str)
+}
+
+/// Exports the keepalived.conf of director `node`, or else of [`default_director`].
 pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) -> Exported {
-    let node = node.or_else(|| {
-        document.vips.iter().flat_map(|vip| &vip.preference).next().map(String::as_str)
-    });
-    let node = node
-        .or(context.agent.name.as_deref())
-        .or_else(|| document.held().flat_map(|vip| &vip.directors).next().map(String::as_str))
-        .or_else(|| context.directors.keys().next().map(String::as_str));
+    let node = node.or_else(|| default_director(document, context));
     let other_directors = context.directors.iter().filter(|(name, _)| Some(name.as_str()) != node);
     let other_directors: Option<Vec<&[IpAddr]>> = (!context.directors.is_empty())
         .then(|| other_directors.map(|(_, addresses)| addresses.as_slice()).collect());

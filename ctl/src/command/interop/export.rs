@@ -55,17 +55,28 @@ impl Export {
         let DesiredState { document, stale_warning, .. } = fetch_latest_revision(&client).await?;
         let is_node_unlisted = matches!(&self, Self::Keepalived { node: Some(node), .. }
             if check_preferred_director(&document, node).is_err());
-        if is_node_unlisted
-            || document.vips.iter().any(|vip| vip.vrrp.peers != Peers::Multicast || vip.unnumbered)
-        {
-            let status = client.fetch_status().await?;
+        let needs_addresses = is_node_unlisted
+            || document.vips.iter().any(|vip| vip.vrrp.peers != Peers::Multicast || vip.unnumbered);
+        let lacks_agent_config = matches!(&self, Self::Keepalived { agent_config: None, .. });
+        let status = match needs_addresses || lacks_agent_config {
+            true => client.fetch_status().await?,
+            false => v1::StatusResponse::default(),
+        };
+        let directors = || status.nodes.iter().filter(|node| node.is_director());
+        if needs_addresses {
             known.numbered_interfaces = numbered_interfaces(&status);
-            let directors = status.nodes.into_iter().filter(v1::NodeStatus::is_director);
-            known.directors = directors
-                .map(|node| (node.name, node.addresses.iter().flat_map(|it| it.parse()).collect()))
-                .collect();
+            for node in directors() {
+                let addresses = node.addresses.iter().flat_map(|it| it.parse());
+                known.directors.insert(node.name.clone(), addresses.collect());
+            }
         }
-        let outcome = render_export(&self, &document, &known)?;
+        let mut outcome = render_export(&self, &document, &known)?;
+        if let Self::Keepalived { node, agent_config: None, source } = &self {
+            let name = node.as_deref().or_else(|| keepalived::default_director(&document, &known));
+            // A file that is for no particular director is for each of them.
+            let exported = directors().filter(|it| name.is_none_or(|name| it.name == name));
+            outcome = report_local_settings(outcome, &Vec::from_iter(exported), &source.strictness);
+        }
         Ok(Outcome { stderr: format!("{stale_warning}{}", outcome.stderr), ..outcome })
     }
 
@@ -84,6 +95,36 @@ pub(crate) struct ExportSource {
 
     #[command(flatten)]
     strictness: Strictness,
+}
+
+/// Reports what an export without `--agent-config` has lost of these directors' `agent.toml`.
+fn report_local_settings(
+    mut outcome: Outcome,
+    directors: &[&v1::NodeStatus],
+    strictness: &Strictness,
+) -> Outcome {
+    let mut lost = Vec::new();
+    for director in directors {
+        let name = &director.name;
+        if !director.reachable {
+            outcome.stderr += &format!(
+                "note: {name} is unreachable; if it has tracking or scripts, add --agent-config\n"
+            );
+        }
+        lost.extend((!director.tracked.is_empty()).then(|| format!("the tracking of {name}")));
+        lost.extend(director.has_notify_scripts.then(|| format!("the notify scripts of {name}")));
+    }
+    if lost.is_empty() {
+        return outcome;
+    }
+    let message = format!(
+        "the export lacks {}: add --agent-config with the director's agent.toml",
+        lost.join(", ")
+    );
+    match strictness.failure(&message) {
+        Some(failure) => outcome.with_failure(&failure),
+        None => Outcome { stderr: format!("{}note: {message}\n", outcome.stderr), ..outcome },
+    }
 }
 
 /// Returns the interfaces on which every reporting director has an IPv4 address. Those on the members' network come
