@@ -115,7 +115,7 @@ impl TargetList {
             return Err(fault(&format!("{}.targets", at.path), "is missing"));
         };
         let addresses = read_addresses(targets, &mut self.warnings)?;
-        let weight = group.weight(&mut self.warnings)?;
+        let weight = group.weight()?;
         for (position, address) in addresses {
             if let Some(other) = self.weights.insert(address, weight).filter(|it| *it != weight) {
                 let message = format!("{address} is listed with two weights, {weight} and {other}");
@@ -193,20 +193,10 @@ impl<'a> Group<'a> {
         Ok(group)
     }
 
-    fn weight(self, warnings: &mut Warnings) -> Result<u32, Fault> {
+    fn weight(self) -> Result<u32, Fault> {
         let label = self.labels.as_ref().map(find_weight_label).transpose()?.flatten();
         let Some(at) = label.or(self.weight) else { return Ok(1) };
-        match parse_weight(at.value) {
-            Ok(weight) => Ok(weight),
-            Err(reason) if at.path.ends_with(".labels.weight") => {
-                Err(fault(&at.path, reason.to_string()))
-            }
-            // These spellings may be meant for another program, so an invalid value must not fail the whole file.
-            Err(reason) => {
-                warnings.add(|| format!("{}: {reason}", at.path));
-                Ok(1)
-            }
-        }
+        parse_weight(at.value).map_err(|reason| fault(&at.path, reason.to_string()))
     }
 }
 
@@ -292,7 +282,7 @@ fn find_weight_label<'a>(labels: &At<'a>) -> Result<Option<At<'a>>, Fault> {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("`{description}` is not a number from {} to {}", WEIGHT_RANGE.start(), WEIGHT_RANGE.end())]
+#[error("{description} is not a whole number from {} to {}", WEIGHT_RANGE.start(), WEIGHT_RANGE.end())]
 struct InvalidWeight {
     description: String,
 }
@@ -300,13 +290,18 @@ struct InvalidWeight {
 fn parse_weight(value: &Value) -> Result<u32, InvalidWeight> {
     let (parsed, description) = match value {
         Value::Null => return Ok(1),
-        Value::Integer(number) => (u32::try_from(*number).ok(), number.to_string()),
-        Value::Text(text) => (text.trim().parse().ok(), text.clone()),
-        Value::Bool(_) | Value::Float(_) | Value::List(_) | Value::Map(_) => {
-            (None, value.describe())
-        }
+        Value::Integer(number) => (u32::try_from(*number).ok(), format!("`{number}`")),
+        Value::Float(number) => (parse_whole_number(&number.to_string()), format!("`{number}`")),
+        Value::Text(text) => (parse_whole_number(text.trim()), format!("`{text}`")),
+        Value::Bool(_) | Value::List(_) | Value::Map(_) => (None, value.describe()),
     };
     parsed.filter(|weight| WEIGHT_RANGE.contains(weight)).ok_or(InvalidWeight { description })
+}
+
+/// Parses `9` or `9.0`, as generators write it that compute with floats.
+fn parse_whole_number(text: &str) -> Option<u32> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    whole.parse().ok().filter(|_| fraction.bytes().all(|digit| digit == b'0'))
 }
 
 #[cfg(test)]
@@ -346,6 +341,9 @@ mod tests {
             (map([one_target(), ("labels", weight("Weight", text("3")))]),                 "10.0.0.1:80 3"),
             (map([one_target(), ("label", weight("weight", text("3")))]),                  "10.0.0.1:80 3"),
             (map([one_target(), ("weight", text("0"))]),                                   "10.0.0.1:80 0"),
+            (map([one_target(), ("weight", Value::Float(0.0))]),                           "10.0.0.1:80 0"),
+            (map([one_target(), ("weight", Value::Float(9.0))]),                           "10.0.0.1:80 9"),
+            (map([one_target(), ("labels", weight("weight", text("9.0")))]),               "10.0.0.1:80 9"),
             (map([one_target(), ("weight", text("0")), ("labels", weight("weight", text("3")))]), "10.0.0.1:80 3"),
         ];
         for (group, expected) in cases {
@@ -354,12 +352,11 @@ mod tests {
     }
 
     #[test]
-    fn unknown_key_and_invalid_group_weight_are_skipped_with_warning() {
+    fn unknown_key_is_skipped_with_warning() {
         let one_target = || ("targets", Value::List(vec![text("10.0.0.1:80")]));
         assert_eq!(
-            parse_group(map([one_target(), ("source", text("cmdb")), ("weight", text("high"))]))
-                .unwrap(),
-            "10.0.0.1:80 1; [0].source: unknown key: expected `targets`, `labels` or `weight`; [0].weight: `high` is not a number from 0 to 65535"
+            parse_group(map([one_target(), ("source", text("cmdb"))])).unwrap(),
+            "10.0.0.1:80 1; [0].source: unknown key: expected `targets`, `labels` or `weight`"
         );
     }
 
@@ -374,7 +371,9 @@ mod tests {
             (map([("targets", text("10.0.0.1:80"))]),                       "[0].targets: expected a list, found the string \"10.0.0.1:80\"; put it in [ ]"),
             (map([("targets", Value::List(vec![Value::Integer(80)]))]),     "[0].targets[0]: expected a string, found the number 80; put it in quotes"),
             (labels(text("weight=3")),                                      "[0].labels: expected a map of labels"),
-            (labels(map([("weight", text("70000"))])),                      "[0].labels.weight: `70000` is not a number from 0 to 65535"),
+            (labels(map([("weight", text("70000"))])),                      "[0].labels.weight: `70000` is not a whole number from 0 to 65535"),
+            (labels(map([("Weight", text("high"))])),                       "[0].labels.Weight: `high` is not a whole number from 0 to 65535"),
+            (map([("targets", Value::Null), ("weight", Value::Float(0.5))]), "[0].weight: `0.5` is not a whole number from 0 to 65535"),
         ];
         for (group, expected) in cases {
             assert_eq!(parse_group(group.clone()).unwrap_err(), expected, "{group:?}");
