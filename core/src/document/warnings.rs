@@ -1,6 +1,6 @@
 //! Warnings about valid documents that may not behave as their authors expect.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::draft::SILENT_UDP_TIMEOUT;
@@ -360,26 +360,33 @@ fn connection_loss_warnings(document: &Document) -> Vec<String> {
             "fleet.ipvs.sysctls.values: with `sync_qlen_max` 0 the kernel sends nothing, so `fleet.ipvs.sync` has no effect".to_owned(),
         ];
     }
-    let lost = unkept_services(document);
-    let remedy = match ipvs.connections {
+    let remedy = |service: &Service| match ipvs.connections {
         Connections::Drop => {
             "to keep them, run `lvsctl fleet set ipvs.connections=` (after `lvsctl upgrade finalize`, in an upgraded \
              fleet) and then `lvsctl service set NAME scheduler=`"
+        }
+        Connections::Keep | Connections::Auto if service.scheduler == Scheduler::Mh => {
+            "with `persistence`, they need `fleet.ipvs.sync`, or `mh` without the flag `mh-port`"
         }
         Connections::Keep | Connections::Auto => {
             "without the scheduler `mh`, they need `fleet.ipvs.sync`"
         }
     };
-    Vec::from_iter((!lost.is_empty()).then(|| {
+    let mut by_remedy: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for service in unkept_services(document) {
+        by_remedy.entry(remedy(service)).or_default().push(&service.name);
+    }
+    let warning = |(remedy, lost): (&str, Vec<&str>)| {
         format!(
             "fleet.ipvs.connections: open connections of {} will not survive a failover; {remedy}",
             summarize(&lost)
         )
-    }))
+    };
+    by_remedy.into_iter().map(warning).collect()
 }
 
-/// Returns the names of the services whose connections another setting could keep through a failover.
-fn unkept_services(document: &Document) -> Vec<&str> {
+/// Returns the services whose connections another setting could keep through a failover.
+fn unkept_services(document: &Document) -> Vec<&Service> {
     let groups = VipIndex::new(document);
     let ipvs = &document.fleet.ipvs;
     let is_lost = |it: &&Service| {
@@ -388,7 +395,7 @@ fn unkept_services(document: &Document) -> Vec<&str> {
         let is_kept = ipvs.keeps_connections_of(it) || groups.routed_group(it).is_some();
         !has_no_connections && !is_kept && !it.source_nat
     };
-    document.services.iter().filter(is_lost).map(|it| it.name.as_str()).collect()
+    document.services.iter().filter(is_lost).collect()
 }
 
 #[cfg(test)]
@@ -416,6 +423,16 @@ mod tests {
             services: vec![Service { scheduler, ..Service::new("web", "web", 80, "web") }],
             ..Document::default()
         }
+    }
+
+    #[test]
+    fn persistence_is_named_as_the_cause_for_a_service_that_hashes_ports() {
+        let mut document = document_with_service(Connections::Auto, Scheduler::Mh, false);
+        document.services[0].flags.insert(crate::model::SchedulerFlag::MhPort);
+        assert_eq!(connection_loss_warnings(&document), [""; 0]);
+        document.services[0].persistence.timeout = Duration::from_secs(300);
+        let lines = connection_loss_warnings(&document);
+        assert!(lines.len() == 1 && lines[0].contains("with `persistence`"), "{lines:?}");
     }
 
     /// Decodes a minimal VIP group with the given `preference`.

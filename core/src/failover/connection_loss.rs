@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use crate::kernel_diff::ServiceKey;
 use crate::kernel_target::connection_table::ServiceIndex;
 use crate::kernel_target::service_keys;
-use crate::model::{Connections, Document, Service, SetName};
+use crate::model::{Connections, Document, Scheduler, Service, SetName};
 
 /// An entry of a director's connection table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +27,10 @@ pub struct MoveRisks<'a> {
 enum Risk {
     SourceNat,
     Unhashed,
+    /// The service has `mh`, but a client stays where its first connection's port led.
+    Persistent,
+    /// `fleet.ipvs.connections` is `drop`.
+    Dropped,
     Unsynced,
     /// Hashing never picks these real servers, because they have weight 0.
     Draining(BTreeSet<IpAddr>),
@@ -51,8 +55,12 @@ impl<'a> MoveRisks<'a> {
                 Some(Risk::SourceNat)
             } else if is_sloppy && service.hashes_alike() {
                 Some(draining(&service.name)).filter(|it| !it.is_empty()).map(Risk::Draining)
+            } else if ipvs.sync.is_some() {
+                Some(Risk::Unsynced)
+            } else if service.scheduler != Scheduler::Mh {
+                Some(Risk::Unhashed)
             } else {
-                Some(if ipvs.sync.is_some() { Risk::Unsynced } else { Risk::Unhashed })
+                Some(if is_sloppy { Risk::Persistent } else { Risk::Dropped })
             }
         };
         let moved = document.held().filter(|vip| sets.contains(&vip.failover_set));
@@ -87,7 +95,9 @@ impl<'a> MoveRisks<'a> {
             let Some((service, risk)) = key.and_then(|key| self.risks.get(&key)) else { continue };
             let is_lost = match risk {
                 Risk::SourceNat => true,
-                Risk::Unhashed | Risk::Unsynced => !known.contains(connection),
+                Risk::Unhashed | Risk::Persistent | Risk::Dropped | Risk::Unsynced => {
+                    !known.contains(connection)
+                }
                 Risk::Draining(servers) => {
                     servers.contains(&connection.real_server) && !known.contains(connection)
                 }
@@ -100,6 +110,10 @@ impl<'a> MoveRisks<'a> {
             let cause = match risk {
                 Risk::SourceNat => "it uses source NAT",
                 Risk::Unhashed => "it has neither the default scheduler `mh` nor `fleet.ipvs.sync`",
+                Risk::Persistent => {
+                    "it combines `persistence` with the flag `mh-port`, without `fleet.ipvs.sync`"
+                }
+                Risk::Dropped => "`fleet.ipvs.connections` is `drop`",
                 Risk::Unsynced => {
                     "they have not been synchronized, which happens within 10 s of their next packet"
                 }
@@ -117,7 +131,7 @@ impl<'a> MoveRisks<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{Scheduler, Sync, Vip};
+    use crate::model::{SchedulerFlag, Sync, Vip};
 
     fn ip(last: u8) -> IpAddr {
         [192, 0, 2, last].into()
@@ -161,6 +175,17 @@ mod tests {
         );
         let dropped = losses(|it| it.fleet.ipvs.connections = Connections::Drop, &[], &[]);
         assert!(dropped[0].contains("up to 2 open connections"), "{dropped:?}");
+        assert!(dropped[0].ends_with("is `drop`"), "{dropped:?}");
+    }
+
+    #[test]
+    fn persistence_is_named_as_the_cause_for_a_service_that_hashes_ports() {
+        let persistent = |it: &mut Document| {
+            it.services[0].flags.insert(SchedulerFlag::MhPort);
+            it.services[0].persistence.timeout = std::time::Duration::from_secs(300);
+        };
+        let lines = losses(persistent, &[], &[]);
+        assert!(lines[0].contains("combines `persistence`"), "{lines:?}");
     }
 
     #[test]
