@@ -228,3 +228,9 @@ impl Status {
         self.warnings.iter().chain(nodes).map(|line| format!("{line}\n")).collect()
     }
 }
+
+/// Returns the arguments of the `lvs-agent` command that `token create` has printed. Omits `--start`, which needs
+/// systemd.
+pub fn join_arguments(command: &str) -> Vec<&str> {
+    command.split_whitespace().skip(1).filter(|word| *word != "--start").collect()
+}

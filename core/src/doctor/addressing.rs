@@ -84,7 +84,7 @@ pub fn lost_address_findings(
     let remedy = format!(
         "restore the address. Or run `systemctl stop lvs-agent` on {name}; \
          `lvsctl token create --roles {roles}` on another director; and the printed command on {name}, with \
-         `--replace --address NEW --start`. In a fleet of two nodes, or if all machines have moved, see \
+         `--replace --address NEW`. In a fleet of two nodes, or if all machines have moved, see \
          docs/recovery.md"
     );
     let finding = |address| {

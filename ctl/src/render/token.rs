@@ -47,7 +47,7 @@ pub(crate) fn join_command(response: &CreateTokenResponse) -> String {
     if roles.len() > 1 && !response.tracked_processes.is_empty() {
         command += &format!(" --roles {}", roles.join(","));
     }
-    command + "\n"
+    command + " --start\n"
 }
 
 #[cfg(test)]
@@ -83,7 +83,7 @@ mod tests {
             };
             assert_eq!(
                 join_command(&response),
-                format!("lvs-agent join {expected} --token lvsmesh-a-b-c\n")
+                format!("lvs-agent join {expected} --token lvsmesh-a-b-c --start\n")
             );
         }
     }
@@ -101,10 +101,10 @@ mod tests {
         };
         let expected =
             "lvs-agent join 192.0.2.1 --token T --track-process haproxy --track-process='-a b'";
-        assert_eq!(command(&["director"]), format!("{expected}\n"));
+        assert_eq!(command(&["director"]), format!("{expected} --start\n"));
         assert_eq!(
             command(&["director", "realserver"]),
-            format!("{expected} --roles director,realserver\n")
+            format!("{expected} --roles director,realserver --start\n")
         );
     }
 }

@@ -373,7 +373,7 @@ async fn token_create_prints_join_command() {
     };
     let created = create(&[]).await;
     assert_eq!(
-        created.stdout, "lvs-agent join 192.0.2.1 --token lvsmesh-aqcd2mzw-x-y\n",
+        created.stdout, "lvs-agent join 192.0.2.1 --token lvsmesh-aqcd2mzw-x-y --start\n",
         "{}",
         created.stderr
     );

@@ -132,7 +132,7 @@ impl SizedFleet {
             (created.code == 0).then_some(created.out)
         });
         let mut agent = create_agent(&self.lab, number, release);
-        agent.run_subcommand_ok(&command.split_whitespace().skip(1).collect::<Vec<_>>());
+        agent.run_subcommand_ok(&lvsmesh_tests::ctl::join_arguments(&command));
         agent.start();
         self.agents.push(agent);
     }

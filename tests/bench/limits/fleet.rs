@@ -70,7 +70,7 @@ impl CappedFleet {
             Some(self.ctl.run(&["token", "create", "--roles", role])).filter(|run| run.code == 0)
         });
         let agent = create_agent(&self.lab, name, role);
-        agent.run_subcommand_ok(&command.out.split_whitespace().skip(1).collect::<Vec<_>>());
+        agent.run_subcommand_ok(&lvsmesh_tests::ctl::join_arguments(&command.out));
         self.run(agent);
     }
 

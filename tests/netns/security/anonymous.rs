@@ -267,7 +267,7 @@ fn hundred_machines_join_at_once() {
     let command = timing::eventually("a token", Duration::from_secs(20), || {
         Some(ctl.run(&["token", "create", "--uses", "100"])).filter(|it| it.code == 0)
     });
-    let arguments: Vec<&str> = command.out.split_whitespace().skip(1).collect();
+    let arguments = lvsmesh_tests::ctl::join_arguments(&command.out);
     std::thread::scope(|scope| {
         for name in &names {
             scope.spawn(|| create_agent(name, "realserver").run_subcommand_ok(&arguments));

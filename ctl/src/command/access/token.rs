@@ -61,8 +61,8 @@ fn parse_token_id(text: &str) -> Result<String, Infallible> {
     Ok(id.unwrap_or(&text).to_owned())
 }
 
-const DIRECTOR_NOTE: &str = "note: agent.toml is not replicated. Give a new director the [beat] and [notify] sections \
-     of the others,\nand the [track] items that this command lacks. --start also starts its agent.\n";
+const DIRECTOR_NOTE: &str = "note: agent.toml is not replicated. Give a new director the [notify] section \
+     of the others,\nand the [track] items that this command lacks.\n";
 
 impl Token {
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
