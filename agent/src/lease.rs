@@ -31,6 +31,7 @@ mod handle;
 mod interface;
 mod kept_prefixes;
 mod listening_sockets;
+mod own_removals;
 mod persisted_lease_promise;
 mod probe_inbox;
 mod realtime;

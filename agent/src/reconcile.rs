@@ -281,9 +281,12 @@ fn handle_kernel_event<K: Kernel>(
 ) -> Option<ReadDepth> {
     let is_relevant = match event {
         Event::AddressGone { interface, address } => {
+            let is_own_removal = interface != "lo"
+                && lease.counters.own_removals.take(*address, Instant::now().into_std());
             if interface != "lo" && lease.outlook.borrow().is_removal_drift(*address) {
                 // A link-local address may have been released on this interface, and be held on another.
-                if !matches!(address, IpAddr::V6(it) if it.is_unicast_link_local()) {
+                let is_link_local = matches!(address, IpAddr::V6(it) if it.is_unicast_link_local());
+                if !is_own_removal && !is_link_local {
                     runner.record_drift(format!("VIP {address} was removed from {interface}"));
                 }
                 lease.inputs.send_command(LeaseCommand::Refresh);

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use super::advert_mismatch::Reason;
 use super::failover_timing::{Release, Takeover};
+use super::own_removals::OwnRemovals;
 use crate::telemetry::peak_gauge::Peak;
 
 /// Statistics of the lease thread since the agent started. Any thread may read them.
@@ -73,6 +74,7 @@ pub struct Counters {
     /// The loss of heartbeats on the link to each voter that has answered this node in the last half minute.
     pub(crate) link_loss: watch::Sender<BTreeMap<NodeId, LinkLoss>>,
     pub(crate) probe_senders: ProbeSenders,
+    pub(crate) own_removals: OwnRemovals,
     pub(crate) path_probes: super::probe_inbox::ProbeInbox,
     pub(crate) report_inbox: super::report_inbox::ReportInbox,
 }

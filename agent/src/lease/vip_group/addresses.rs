@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use lvsmesh_core::model::Attach;
 use lvsmesh_core::vip_engine::Group;
@@ -185,6 +185,7 @@ impl VipGroup {
             self.relabelled.remove(&address);
             // Publish the removal first, so that the reconciler does not report it as drift.
             context.status_tx.send_if_modified(|status| status.attached.remove(&address));
+            context.counters.own_removals.record(address, Instant::now());
             !context.remove_or_block(prepared)
         });
     }
