@@ -7,7 +7,7 @@ use std::path::Path;
 use lvsmesh_core::doctor::modules::Presence;
 
 /// Returns whether each named kernel module is loaded, loadable or missing. Omits a module if that is unknown, because
-/// containers and the agent's systemd unit hide the module lists.
+/// containers hide the module lists.
 #[must_use]
 pub fn presence(names: impl IntoIterator<Item = String>) -> BTreeMap<String, Presence> {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();

@@ -28,6 +28,14 @@ fn systemd_ends_a_hung_start_but_not_a_slow_one() {
 }
 
 #[test]
+fn agent_can_list_the_kernel_modules_but_not_load_them() {
+    let unit = include_str!("../../deploy/systemd/lvs-agent.service");
+    assert!(unit.contains("\nProtectKernelModules=no\n"), "{unit}");
+    let capabilities = unit.lines().find(|line| line.starts_with("CapabilityBoundingSet=CAP_"));
+    assert!(capabilities.is_some_and(|line| !line.contains("CAP_SYS_MODULE")), "{unit}");
+}
+
+#[test]
 fn release_script_rejects_a_tag_that_differs_from_the_crate_version() {
     for command in ["build v0.0.1", "publish v0.0.1 example.org/lvsmesh"] {
         let (code, output) = run_script(&[], &format!(r#""$0/deploy/release" {command}"#));
