@@ -34,7 +34,7 @@ const STORED_ATTRIBUTES: [&str; 8] = [
     "object",
     "count",
     "error",
-    "rpc.grpc.status_code",
+    "rpc.response.status_code",
 ];
 
 /// Span processor that buffers recent traces. Shared by all threads.
@@ -166,7 +166,8 @@ impl StoredSpan {
         let revision = || Some(format!("revision {}", self.numeric_attribute("revision")?));
         let description =
             self.text_attribute("object").or_else(count).or_else(entry).or_else(revision);
-        let grpc_error = || Some(format!("code {}", self.text_attribute("rpc.grpc.status_code")?));
+        let grpc_error =
+            || self.text_attribute("rpc.response.status_code").filter(|code| code != "OK");
         Step {
             id: u64::from_be_bytes(self.id.to_bytes()),
             parent: u64::from_be_bytes(self.parent.to_bytes()),

@@ -78,7 +78,17 @@ fn one_apply_is_one_trace_with_spans_from_every_node() {
     {
         assert!(spans.iter().any(|span| span.name == expected), "no span {expected} in {spans:#?}");
     }
-    assert!(spans.iter().any(|it| it.attributes.get("rpc.method").is_some_and(|it| it == "Apply")));
+    let successful_apply = [
+        ("rpc.system.name", "grpc"),
+        ("rpc.method", "lvsmesh.v1.Control/Apply"),
+        ("rpc.response.status_code", "OK"),
+    ];
+    let is_successful_apply = |span: &Span| {
+        successful_apply
+            .iter()
+            .all(|(key, value)| span.attributes.get(*key).is_some_and(|it| it == value))
+    };
+    assert!(spans.iter().any(is_successful_apply), "{spans:#?}");
     for name in [RS_1.0, "rs-2", "rs-3"] {
         fleet.wait_for_status(
             &format!("the trace has all that {name} did to its kernel"),

@@ -17,9 +17,9 @@ use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tokio::sync::watch;
-use tonic::Status;
 use tonic::transport::CertificateDer;
 use tonic::transport::server::{TcpConnectInfo, TlsConnectInfo};
+use tonic::{Code, Status};
 use tower::Service;
 use tracing::{Instrument, Span, field, info_span};
 
@@ -502,30 +502,50 @@ where
 
 /// Creates the server span of a request, as a child of the caller's span.
 fn server_span<B>(name: &'static str, request: &Request<B>) -> Span {
-    let (service, method) = request.uri().path().rsplit_once('/').unwrap_or_default();
     let span = info_span!(
         "api.call",
         otel.name = name,
         otel.kind = "server",
         otel.status_code = field::Empty,
-        rpc.system = "grpc",
-        rpc.service = service.trim_start_matches('/'),
-        rpc.method = method,
-        rpc.grpc.status_code = field::Empty,
+        rpc.system.name = "grpc",
+        rpc.method = request.uri().path().trim_start_matches('/'),
+        rpc.response.status_code = field::Empty,
     );
     let traceparent = request.headers().get("traceparent").and_then(|value| value.to_str().ok());
     propagate::set_parent(&span, traceparent.unwrap_or_default());
     span
 }
 
-/// Records an error in the span if the response is a gRPC "trailers-only" response, whose status is in the headers.
+/// Records the call's status in the span. A handler's error is a "trailers-only" response, which has it in the headers.
 fn record_grpc_status<R>(response: &Response<R>) {
-    if let Some(status) = Status::from_header_map(response.headers())
-        && status.code() != tonic::Code::Ok
-    {
-        Span::current()
-            .record("rpc.grpc.status_code", i32::from(status.code()))
-            .record("otel.status_code", "ERROR");
+    let code = Status::from_header_map(response.headers()).map_or(Code::Ok, |it| it.code());
+    let span = Span::current();
+    span.record("rpc.response.status_code", status_code_name(code));
+    if code != Code::Ok {
+        span.record("otel.status_code", "ERROR");
+    }
+}
+
+/// Returns the name that gRPC's specification gives to `code`.
+const fn status_code_name(code: Code) -> &'static str {
+    match code {
+        Code::Ok => "OK",
+        Code::Cancelled => "CANCELLED",
+        Code::Unknown => "UNKNOWN",
+        Code::InvalidArgument => "INVALID_ARGUMENT",
+        Code::DeadlineExceeded => "DEADLINE_EXCEEDED",
+        Code::NotFound => "NOT_FOUND",
+        Code::AlreadyExists => "ALREADY_EXISTS",
+        Code::PermissionDenied => "PERMISSION_DENIED",
+        Code::ResourceExhausted => "RESOURCE_EXHAUSTED",
+        Code::FailedPrecondition => "FAILED_PRECONDITION",
+        Code::Aborted => "ABORTED",
+        Code::OutOfRange => "OUT_OF_RANGE",
+        Code::Unimplemented => "UNIMPLEMENTED",
+        Code::Internal => "INTERNAL",
+        Code::Unavailable => "UNAVAILABLE",
+        Code::DataLoss => "DATA_LOSS",
+        Code::Unauthenticated => "UNAUTHENTICATED",
     }
 }
 

@@ -182,21 +182,21 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
     #[rustfmt::skip]
     let cases = [
         // caller                          path                         error
-        ("spiffe://web/operator/ada",      control,                     Some(tonic::Code::PermissionDenied)),
+        ("spiffe://web/operator/ada",      control,                     Some(Code::PermissionDenied)),
         ("spiffe://web/operator/ada",      status_path,                        None),
         ("spiffe://web/node/lvs-1",        status_path,                        None),
-        ("spiffe://web/node/lvs-1",        control,                     Some(tonic::Code::PermissionDenied)),
-        ("spiffe://web/node/gone",         status_path,                        Some(tonic::Code::PermissionDenied)),
+        ("spiffe://web/node/lvs-1",        control,                     Some(Code::PermissionDenied)),
+        ("spiffe://web/node/gone",         status_path,                        Some(Code::PermissionDenied)),
         ("spiffe://web/node/gone",         peer,                        None),
-        ("spiffe://web/node/gone",         report,                      Some(tonic::Code::PermissionDenied)),
+        ("spiffe://web/node/gone",         report,                      Some(Code::PermissionDenied)),
         ("spiffe://web/node/lvs-1",        report,                      None),
-        ("spiffe://web/operator/ada",      report,                      Some(tonic::Code::PermissionDenied)),
+        ("spiffe://web/operator/ada",      report,                      Some(Code::PermissionDenied)),
         ("spiffe://web/node/lvs-1",        peer,                        None),
-        ("spiffe://web/operator/ada",      peer,                        Some(tonic::Code::PermissionDenied)),
-        ("spiffe://mail/node/lvs-1",       peer,                        Some(tonic::Code::PermissionDenied)),
-        ("spiffe://mail/operator/ada",     control,                     Some(tonic::Code::PermissionDenied)),
-        ("https://example.com/",           control,                     Some(tonic::Code::Unauthenticated)),
-        ("spiffe://web/node/lvs-1",        "/lvsmesh.v1.Control/Nope",  Some(tonic::Code::Unimplemented)),
+        ("spiffe://web/operator/ada",      peer,                        Some(Code::PermissionDenied)),
+        ("spiffe://mail/node/lvs-1",       peer,                        Some(Code::PermissionDenied)),
+        ("spiffe://mail/operator/ada",     control,                     Some(Code::PermissionDenied)),
+        ("https://example.com/",           control,                     Some(Code::Unauthenticated)),
+        ("spiffe://web/node/lvs-1",        "/lvsmesh.v1.Control/Nope",  Some(Code::Unimplemented)),
     ];
     for (uri, path, code) in cases {
         let decision =
@@ -300,12 +300,12 @@ fn local_root_is_admin_on_director_and_viewer_on_real_server() {
         // node                 path                                 error
         (local_on(LVS_1, "lvs-1"),    "/lvsmesh.v1.Control/Apply",         None),
         (local_on(LVS_1, "lvs-1"),    "/lvsmesh.v1.Control/Status",        None),
-        (local_on(LVS_1, "lvs-1"),    "/lvsmesh.internal.v1.Peer/Report",  Some(tonic::Code::Unimplemented)),
-        (local_on(WEB_1, "web-1"),    "/lvsmesh.v1.Control/Apply",         Some(tonic::Code::PermissionDenied)),
+        (local_on(LVS_1, "lvs-1"),    "/lvsmesh.internal.v1.Peer/Report",  Some(Code::Unimplemented)),
+        (local_on(WEB_1, "web-1"),    "/lvsmesh.v1.Control/Apply",         Some(Code::PermissionDenied)),
         (local_on(WEB_1, "web-1"),    "/lvsmesh.v1.Control/Status",        None),
         (local_on(WEB_1, "web-1"),    "/lvsmesh.v1.Control/Drain",         None),
-        (local_on(WEB_1, "web-1"),    "/lvsmesh.v1.Control/SaveSnapshot",  Some(tonic::Code::PermissionDenied)),
-        (local_on(NodeId(9), "gone"), "/lvsmesh.v1.Control/Apply",         Some(tonic::Code::FailedPrecondition)),
+        (local_on(WEB_1, "web-1"),    "/lvsmesh.v1.Control/SaveSnapshot",  Some(Code::PermissionDenied)),
+        (local_on(NodeId(9), "gone"), "/lvsmesh.v1.Control/Apply",         Some(Code::FailedPrecondition)),
         (local_on(NodeId(9), "gone"), "/lvsmesh.v1.Control/Status",        None),
     ];
     for (authorization, path, code) in cases {
