@@ -109,6 +109,30 @@ checks! {
     Firewall "firewall",
     /// One of the two paths to another voter does not work.
     Path "path",
+    /// Large receive offload on an interface that receives the clients' packets.
+    Offload "offload",
+    /// A problem that `lvsctl status` reports, and that no other check covers.
+    Status "status",
+}
+
+impl Check {
+    /// Whether the check finds only risks that `lvsctl status` never reports for the node.
+    #[must_use]
+    pub const fn is_doctor_only(self) -> bool {
+        matches!(
+            self,
+            Self::Sysctl
+                | Self::Drift
+                | Self::RpFilter
+                | Self::Clock
+                | Self::Space
+                | Self::Fsync
+                | Self::RunDir
+                | Self::OpenFiles
+                | Self::Priority
+                | Self::Offload
+        )
+    }
 }
 
 /// One problem that the doctor found.

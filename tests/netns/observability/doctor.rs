@@ -9,6 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use lvsmesh_tests::agent::{Agent, Settings};
+use lvsmesh_tests::cluster::{Cluster, Topology};
 use lvsmesh_tests::ctl::CtlOutput;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options};
@@ -276,4 +277,40 @@ fn doctor_finds_clock_skew_slow_disk_and_missing_capabilities() {
     std::fs::write(&other_config, text).unwrap();
     let run = run_local_script(&namespaces[0], &other_config, LOCAL);
     assert!(run.out.contains("[run-dir]"), "{}{}", run.out, run.err);
+}
+
+#[test]
+fn doctor_has_a_finding_where_the_status_names_it() {
+    let cluster = Cluster::start_fleet("strict", Topology::Pair);
+    let ctl = cluster.ctl(LVS_1.0);
+    let file = ctl.directory.join("targets.json");
+    std::fs::write(&file, r#"[{"targets": ["10.0.0.1:80"], "colour": "red"}]"#).unwrap();
+    let source = format!("discovery.file.path={}", file.display());
+    let _added = ctl.run(&["pool", "add", "api", "check=none", &source]).expect_success();
+    cluster.wait_for_output(LVS_1.0, "status", 3, "lvsctl doctor lvs-");
+    cluster.wait_for_output(LVS_1.0, "doctor --all", 3, "ignored in the discovery result");
+}
+
+#[test]
+fn renaming_a_group_is_not_drift_but_removing_its_address_is() {
+    let cluster = Cluster::start_fleet("strict", Topology::Pair);
+    let ctl = cluster.ctl(LVS_1.0);
+    let _set = ctl
+        .run(&["vip", "set", "web", "attach=address", "--yes", "--wait", "ready"])
+        .expect_success();
+    let file = ctl.run(&["get"]).expect_success();
+    for name in ["a", "b", "c", "d"] {
+        let renamed = file.replace("name: web", &format!("name: {name}"));
+        let _applied = ctl.apply(&renamed, &["--wait", "ready"]).expect_success();
+    }
+    let status = ctl.run(&["status"]).out;
+    assert!(!status.contains("was removed from eth0"), "{status}");
+
+    for (name, _) in [LVS_1, LVS_2] {
+        run_shell(
+            &cluster.lab.node(name).namespace,
+            &format!("ip address flush dev eth0 to {VIP}/32"),
+        );
+    }
+    cluster.wait_for_output(LVS_1.0, "doctor --all", 3, "was removed from eth0");
 }

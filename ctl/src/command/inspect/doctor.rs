@@ -1,5 +1,7 @@
 //! `lvsctl doctor`.
 
+mod status_concerns;
+
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -96,7 +98,10 @@ impl Doctor {
                 .with_hint("`lvsctl node list` lists the nodes"));
         }
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
-        Ok(join_all(nodes.into_iter().map(|node| diagnose_node(client, node, via_node))).await)
+        let diagnoses = nodes.into_iter().map(|node| diagnose_node(client, node, via_node));
+        let mut reports = join_all(diagnoses).await;
+        status_concerns::add_unexplained(&mut reports, &status, self.all);
+        Ok(reports)
     }
 }
 
