@@ -31,6 +31,7 @@ pub mod neighbour;
 mod netlink_backend;
 mod nfnetlink;
 mod nft;
+pub mod offload;
 pub mod poll;
 pub mod raw;
 pub mod routing;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_core::kernel_diff::{Address, HostAction};
 use lvsmesh_kernel::address::{Addresses, Event, Events};
+use lvsmesh_kernel::offload::{LRO, devices_with_feature};
 use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 use lvsmesh_kernel::{Errno, Kernel, Linux, Scope};
 use rtnetlink::LinkVeth;
@@ -158,4 +159,17 @@ async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
 
 async fn observed_addresses(kernel: &mut Linux) -> std::collections::BTreeSet<Address> {
     kernel.observe(&Scope::default()).await.unwrap().addresses
+}
+
+#[test]
+fn linux_offload_features_are_read_from_the_device_below_an_interface() {
+    namespace::run(|| async {
+        let script =
+            "ip link add near type veth peer name far; ip link add upper link near type macvlan";
+        assert!(std::process::Command::new("sh").args(["-ec", script]).status().unwrap().success());
+        let interfaces = ["upper".to_owned()].into();
+        let with_checksums = devices_with_feature(&interfaces, "rx-checksum").await.unwrap();
+        assert_eq!(with_checksums, ["near".to_owned()].into());
+        assert_eq!(devices_with_feature(&interfaces, LRO).await.unwrap().len(), 0);
+    });
 }

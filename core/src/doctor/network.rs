@@ -1,4 +1,4 @@
-//! Doctor checks for interfaces, `rp_filter`, tunnel MTUs, and other programs or routers that claim the VIPs.
+//! Doctor checks for interfaces, `rp_filter`, tunnel MTUs, LRO, and other programs or routers that claim the VIPs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,6 +7,8 @@ use super::finding::{Check, Finding};
 use super::node_roles::Purpose;
 use crate::kernel_diff::forwarding::{Tunnel, TunnelKind};
 use crate::kernel_diff::{Address, LOOPBACK, ServiceKey};
+use crate::kernel_target::Interfaces;
+use crate::model::{Document, Member};
 
 /// The MTU of most client networks.
 const TYPICAL_CLIENT_MTU: u32 = 1500;
@@ -94,6 +96,41 @@ impl Foreign {
         };
         Finding::warning(Check::Vrid, problem + &settings.unwrap_or_default(), remedy)
     }
+}
+
+/// Returns this machine's names of the interfaces on which `director` receives the packets of services. Those of routed
+/// groups arrive on the `uplinks`.
+#[must_use]
+pub fn service_interfaces(
+    document: &Document,
+    director: &Member,
+    names: &Interfaces,
+    uplinks: &BTreeSet<String>,
+) -> BTreeSet<String> {
+    let served: BTreeSet<&String> = document.services.iter().map(|it| &it.vip).collect();
+    let mut interfaces = BTreeSet::new();
+    for vip in document.vips.iter().filter(|vip| served.contains(&vip.name)) {
+        if vip.is_routed() {
+            interfaces.extend(uplinks.iter().cloned());
+        } else if document.may_hold(&vip.failover_set, director) {
+            interfaces.insert(names.local(&vip.interface).to_owned());
+        }
+    }
+    interfaces
+}
+
+/// Returns the finding for a `device` that has large receive offload (LRO) on,
+/// and carries one of the [`service_interfaces`].
+///
+/// The kernel turns LRO off only on an interface with IP forwarding, which direct routing and tunnels do not need.
+#[must_use]
+pub fn lro_finding(device: &str) -> Finding {
+    let problem = format!(
+        "{device} has large receive offload on: with some drivers, such as Hyper-V's, IPVS drops the merged \
+         segments as too big, and uploads crawl"
+    );
+    let remedy = format!("run `ethtool -K {device} lro off`, and make that permanent");
+    Finding::warning(Check::Offload, problem, remedy)
 }
 
 /// Finds missing or down interfaces of VIP groups, and VIPs that another program has configured.
