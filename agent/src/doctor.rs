@@ -10,6 +10,7 @@ mod firewall;
 mod forwarding;
 mod large_packets;
 pub(crate) mod listen_addresses;
+mod offload;
 mod other_agents;
 pub(crate) mod own_addresses;
 pub(crate) mod roleless_operators;

@@ -91,3 +91,23 @@ fn doctor_reports_small_tunnel_mtu_and_missing_scheduler_module() {
     drop(loading_guard);
     wait_for_doctor_output(&fleet, &["3 nodes: "], &["fault: "]);
 }
+
+#[test]
+fn doctor_reports_large_receive_offload_only_where_services_arrive() {
+    Lab::require_ipvs();
+    let fleet = Fleet::start();
+    // Of the virtual devices, only a bond can have the feature on. Without ports, it stands for a network card.
+    let director = &fleet.lab.node(LVS_1.0).namespace;
+    let script = "ip link add card type bond; ip link set card up";
+    let output = director.run_inside(|| Command::new("sh").args(["-ec", script]).output()).unwrap();
+    assert!(output.status.success(), "{output:?}");
+    fleet.apply(&tunnel_document("wlc"));
+    let _added = fleet
+        .ctl
+        .run(&["vip", "add", "other", "10.9.0.100", "interface=card", "vrrp.vrid=52", "--yes"])
+        .expect_success();
+    wait_for_doctor_output(&fleet, &["3 nodes: ", "card"], &["[offload]"]);
+
+    let _moved = fleet.ctl.run(&["service", "set", "web", "vip=other", "--yes"]).expect_success();
+    wait_for_doctor_output(&fleet, &["lvs-1: card has large receive offload on", "[offload]"], &[]);
+}

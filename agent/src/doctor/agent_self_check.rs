@@ -112,6 +112,7 @@ impl Doctor {
                 notes.filter(|(name, _)| *name == self.fleet.identity.name).map(|(_, it)| it),
             );
             findings.extend(ipvs_table_finding(&state).await);
+            findings.extend(self.offload_findings(&state, &purpose).await);
             let certificates = doctor::LongLivedCertificate::all(&state);
             findings.extend(certificates.iter().filter_map(|it| it.finding(unix_ms())));
             let state = Arc::clone(&state);
