@@ -54,7 +54,7 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
     ),
     (
         r#"skip_serializing_if = "std::ops::Not::not""#,
-        "NodeStatus.may_declare_down Event.uncommitted ExplainResponse.source_nat \
+        "NodeStatus.may_declare_down NodeStatus.has_notify_scripts Event.uncommitted ExplainResponse.source_nat \
         DrainStatus.closed ListIpvsConnectionsResponse.incomplete",
     ),
     (

@@ -265,6 +265,9 @@ impl LocalNode {
             operations: report.operations,
             stall: may_hold.then(|| self.longest_stall()),
             tracked: tracked_items,
+            has_notify_scripts: !config.notify.is_empty()
+                || !config.notify_scripts.is_empty()
+                || config.notify_fifo.is_some(),
             started_unix_ms: self.started_unix_ms,
             ..base_node_status(self.identity.id, &self.identity.name, member, &snapshot.raft)
         }

@@ -160,9 +160,9 @@ async fn export_without_the_agent_config_fails_for_a_director_with_tracking_or_s
     for (status, options, lost) in [
         (&status, "--node lvs-1".to_owned(), Some("the tracking of lvs-1")),
         (&status, "--node lvs-1 --no-strict".to_owned(), None),
-        (&status, format!("--node lvs-1 --agent-config {config}"), None),
         (&status, "--node lvs-2".to_owned(), None),
         (&with_scripts, "--node lvs-2".to_owned(), Some("the notify scripts of lvs-2")),
+        (&status, format!("--node lvs-1 --agent-config {config}"), None),
     ] {
         fleet.agent.script.respond(status.clone());
         let output = fleet.run(&format!("export keepalived {options}")).await;

@@ -33,6 +33,7 @@ fn a_slow_script_delays_only_its_own_group_and_a_failure_is_reported() {
         &(recording_script("web", "sleep 300") + &recording_script("second", "test $0 = BACKUP")),
     );
     wait_for_calls(&cluster, B, "second", "BACKUP");
+    cluster.wait_for_output(A, "export keepalived --node lvs-2", 3, "the notify scripts of lvs-2");
     cluster.ctl(A).fail_over(&["--to", "lvs-2"]);
     wait_for_calls(&cluster, B, "second", "BACKUP MASTER");
     wait_for_calls(&cluster, B, "web", "BACKUP");
