@@ -116,12 +116,15 @@ checks! {
 }
 
 impl Check {
-    /// Whether the check finds only risks that `lvsctl status` never reports for the node.
+    /// Whether the check's warnings are unrelated to what `lvsctl status` reports about a node in other words.
     #[must_use]
     pub const fn is_doctor_only(self) -> bool {
         matches!(
             self,
-            Self::Sysctl
+            Self::Membership
+                | Self::Redundancy
+                | Self::Mtu
+                | Self::Sysctl
                 | Self::Drift
                 | Self::RpFilter
                 | Self::Clock

@@ -1,6 +1,6 @@
 //! Makes sure that `lvsctl doctor` has a finding wherever `lvsctl status` names it as the next step.
 
-use lvsmesh_core::doctor::{Check, Finding};
+use lvsmesh_core::doctor::{self, Check, Finding};
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 
@@ -12,8 +12,11 @@ pub(super) fn add_unexplained(
     status: &v1::StatusResponse,
     has_all_nodes: bool,
 ) {
-    let explains_fleet = !has_all_nodes || reports.iter().any(may_explain_status);
-    for report in reports.iter_mut().filter(|it| !may_explain_status(it)) {
+    let findings = || reports.iter().flat_map(|it| &it.findings);
+    let is_about_fleet =
+        |it: &v1::Finding| it.name == Check::Redundancy.name() || may_reword_status(it);
+    let explains_fleet = !has_all_nodes || findings().any(is_about_fleet);
+    for report in reports.iter_mut().filter(|it| !it.findings.iter().any(may_reword_status)) {
         let own_command = format!("lvsctl doctor {}", report.node);
         let speaks_for_fleet = !explains_fleet && report.node == status.answered_by;
         let leads_here = |concern: &&v1::Concern| {
@@ -22,10 +25,12 @@ pub(super) fn add_unexplained(
         };
         let had_notes = !report.notes.is_empty();
         for concern in status.concerns.iter().filter(leads_here) {
+            if report.findings.iter().any(|it| concern.what.ends_with(&it.what)) {
+                continue;
+            }
             if concern.weight != Severity::Note.name() {
-                report
-                    .findings
-                    .push((&Finding::warning(Check::Status, &concern.what, REMEDY)).into());
+                let warning = Finding::warning(Check::Status, &concern.what, REMEDY);
+                report.findings.push((&warning).into());
             } else if !had_notes {
                 report.notes.push((&Finding::note(Check::Status, &concern.what, REMEDY)).into());
             }
@@ -33,11 +38,11 @@ pub(super) fn add_unexplained(
     }
 }
 
-/// Findings word a problem differently from the status, so any that can be about the same one counts.
-fn may_explain_status(report: &v1::ExamineResponse) -> bool {
+/// Whether the finding can describe one of the status's problems in its own words.
+fn may_reword_status(finding: &v1::Finding) -> bool {
     let is_doctor_only =
-        |name: &str| Check::ALL.iter().any(|it| it.is_doctor_only() && it.name() == name);
-    report.findings.iter().any(|finding| !is_doctor_only(&finding.name))
+        Check::ALL.iter().any(|it| it.is_doctor_only() && it.name() == finding.name);
+    !is_doctor_only || finding.severity == doctor::Severity::Fault.name()
 }
 
 #[cfg(test)]
@@ -56,7 +61,8 @@ mod tests {
             concerns: vec![concern],
             ..Default::default()
         };
-        let findings = Vec::from_iter(check.map(|it| (&Finding::warning(it, "a", "b")).into()));
+        let findings =
+            Vec::from_iter(check.map(|it| (&Finding::warning(it, "a risk", "a remedy")).into()));
         let mut reports =
             [v1::ExamineResponse { node: "lvs-1".into(), findings, ..Default::default() }];
         add_unexplained(&mut reports, &status, true);
@@ -74,6 +80,8 @@ mod tests {
             (None, Severity::Trouble, "lvsctl doctor lvs-1", true),
             (None, Severity::Trouble, "lvsctl doctor --all", true),
             (Some(Check::Fsync), Severity::Outage, "lvsctl doctor lvs-1", true),
+            (Some(Check::Membership), Severity::Trouble, "lvsctl doctor lvs-1", true),
+            (Some(Check::Redundancy), Severity::Trouble, "lvsctl doctor --all", false),
             (Some(Check::Kernel), Severity::Trouble, "lvsctl doctor lvs-1", false),
             (None, Severity::Note, "lvsctl doctor lvs-1", false),
             (None, Severity::Trouble, "lvsctl doctor lvs-10", false),
