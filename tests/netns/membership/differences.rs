@@ -1,6 +1,7 @@
 //! A director that joins with other options than the first is named, and needs consent to track nothing.
 
 use lvsmesh_tests::cluster::{Cluster, Software, Topology};
+use lvsmesh_tests::ctl::join_arguments;
 use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
 
 #[test]
@@ -18,7 +19,7 @@ fn replacement_without_the_tracked_item_and_profile_is_noted_with_exit_code_0() 
         cluster.ctl(LVS_1.0).run(&["token", "create", "--roles", "director", "--uses", "2"]);
     assert!(token.err.contains("[track]"), "{token:?}");
     let join = |options: &str| {
-        let arguments = token.out.split_whitespace().skip(1).chain(options.split(' '));
+        let arguments = join_arguments(&token.out).into_iter().chain(options.split(' '));
         agent.run_subcommand(&arguments.collect::<Vec<_>>())
     };
     assert!(!join("--name lvs-1").status.success());
@@ -83,7 +84,7 @@ fn replacement_takes_the_fleets_timing_and_the_replaced_nodes_roles() {
     std::fs::write(agent.config_path(), bare + "\n").unwrap();
 
     let token = cluster.ctl(LVS_1.0).run(&["token", "create", "--roles", "director"]);
-    let join: Vec<&str> = token.out.split_whitespace().skip(1).chain(["--replace"]).collect();
+    let join: Vec<&str> = [join_arguments(&token.out), vec!["--replace"]].concat();
     agent.run_subcommand_ok(&join);
     let config = read_config();
     assert!(config.contains(r#"roles = ["realserver"]"#), "{config}");
