@@ -260,7 +260,8 @@ impl Addresses {
         Err(unsteady(OPERATION, OBJECT))
     }
 
-    /// Sends a dump request, and retries if a concurrent change interrupts the dump.
+    /// Sends a dump request, and retries if a concurrent change interrupts the dump. The list is empty for an address
+    /// family that the kernel lacks, such as IPv6 after a boot with `ipv6.disable=1`.
     pub(crate) async fn dump(
         &self,
         operation: &'static str,
@@ -269,9 +270,11 @@ impl Addresses {
     ) -> Result<Vec<RouteNetlinkMessage>, KernelError> {
         for _ in 0..MAX_DUMP_ATTEMPTS {
             let flags = NLM_F_REQUEST | NLM_F_DUMP;
-            if let Some(responses) = self.request(operation, object, request.clone(), flags).await?
-            {
-                return Ok(responses);
+            match self.request(operation, object, request.clone(), flags).await {
+                Ok(None) => {}
+                Ok(Some(responses)) => return Ok(responses),
+                Err(error) if error.errno() == Some(Errno::EAFNOSUPPORT) => return Ok(Vec::new()),
+                Err(error) => return Err(error),
             }
         }
         Err(unsteady(operation, object))
@@ -333,7 +336,6 @@ impl Addresses {
         let Ok(responses) = timeout(TIMEOUT, stream.collect::<Vec<_>>()).await else {
             return Err(KernelError::timed_out(operation, object));
         };
-        let refusal = |code: i32| KernelError::refused(operation, object, Errno::from_raw(-code));
         let mut messages = Vec::new();
         for response in responses {
             let response = match response {
@@ -349,13 +351,8 @@ impl Addresses {
             if response.header.flags & NLM_F_DUMP_INTR != 0 {
                 return Ok(None);
             }
-            if let NetlinkPayload::Error(error) = &response.payload {
-                return Err(refusal(error.code));
-            }
-            if let NetlinkPayload::Done(done) = &response.payload
-                && let Some(code @ ..0) = done.code
-            {
-                return Err(refusal(code));
+            if let Some(errno) = reported_error(&response) {
+                return Err(KernelError::refused(operation, object, errno));
             }
             if let NetlinkPayload::InnerMessage(message) = response.payload {
                 messages.push(message);
@@ -363,6 +360,18 @@ impl Addresses {
         }
         Ok(Some(messages))
     }
+}
+
+/// Returns the error in a response: that of a rejected request, or that with which a dump has ended.
+pub(crate) fn reported_error(response: &NetlinkMessage<RouteNetlinkMessage>) -> Option<Errno> {
+    let code = if let NetlinkPayload::Error(error) = &response.payload {
+        error.code
+    } else if let NetlinkPayload::Done(done) = &response.payload {
+        done.code?
+    } else {
+        return None;
+    };
+    (code < 0).then(|| Errno::from_raw(-code))
 }
 
 pub(crate) fn link_message(name: &str) -> LinkMessage {

@@ -223,13 +223,8 @@ fn exchange<T>(
                 Err(_) => continue,
             };
             responses.is_interrupted |= message.header.flags & NLM_F_DUMP_INTR != 0;
-            if let NetlinkPayload::Error(error) = message.payload {
-                return Err(error.to_io());
-            }
-            if let NetlinkPayload::Done(done) = &message.payload
-                && let Some(code @ ..0) = done.code
-            {
-                return Err(io::Error::from_raw_os_error(-code));
+            if let Some(errno) = crate::address::reported_error(&message) {
+                return Err(errno.into());
             }
             let NetlinkPayload::InnerMessage(response) = message.payload else {
                 return Ok(responses);

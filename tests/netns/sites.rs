@@ -1,9 +1,10 @@
-//! Sites that differ from the reference deployment: only IPv6, link-local gateways, RHEL 8, bonds, and routers.
+//! Sites that differ from the reference deployment: only IPv6 or none, link-local gateways, RHEL 8, bonds, and routers.
 
 mod bonds;
 mod ipv6_only;
 mod link_local;
 mod nat_forwarding;
+mod no_ipv6;
 mod obstacles;
 mod rhel8;
 mod router;

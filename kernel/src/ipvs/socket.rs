@@ -1,7 +1,7 @@
 //! A generic netlink socket that sends queries one at a time and changes in batches.
 //!
-//! Responses are matched by sequence number, and responses to abandoned requests are skipped. A dump that the kernel
-//! flags as interrupted is never returned as complete. IPVS never sets that flag, so callers must check
+//! Responses are matched by sequence number, and those to abandoned requests are discarded before the next one. A dump
+//! that the kernel flags as interrupted is never returned as complete. IPVS never sets that flag, so callers must check
 //! [`Dump::datagram_count`].
 //!
 //! Requests that return no data are batched in one datagram. The kernel handles them in order inside `send`
@@ -213,8 +213,16 @@ impl Socket {
 
     /// Sends a datagram to the kernel atomically.
     async fn send(&mut self, datagram: &[u8]) -> Result<(), Failure> {
+        self.discard_queued();
         self.handle.send_to(datagram, &SocketAddr::new(0, 0)).await?;
         Ok(())
+    }
+
+    /// Empties the receive queue. That also ends a dump that a timeout or a cancelled caller has abandoned, because
+    /// each read produces its next part. Until then, the kernel refuses other dumps with `EBUSY`.
+    fn discard_queued(&mut self) {
+        let is_overrun = |error: io::Error| error.raw_os_error() == Some(Errno::ENOBUFS as i32);
+        while self.handle.socket_ref().recv(&mut self.buffer, 0).err().is_none_or(is_overrun) {}
     }
 
     /// Reads one datagram into the buffer, and returns its length.
@@ -222,7 +230,7 @@ impl Socket {
         let received = self.handle.recv(&mut self.buffer).await.map_err(Failure::from);
         if let Err(Failure::Errno(Errno::ENOBUFS)) = received {
             // Responses were lost, and the kernel drops more until the queue is empty (`NETLINK_S_CONGESTED`).
-            while self.handle.socket_ref().recv(&mut self.buffer, 0).is_ok() {}
+            self.discard_queued();
         }
         received
     }

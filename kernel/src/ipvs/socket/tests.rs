@@ -75,6 +75,22 @@ async fn dump_is_read_to_the_end() {
     assert_eq!(second_dump.datagram_count, 1, "the end alone is no part");
 }
 
+#[tokio::test]
+async fn abandoned_dump_does_not_disturb_the_next_one() {
+    let request = Request { attributes: Attributes::new(), ..get_family_request("") };
+    let family_count = Socket::open().unwrap().dump(&request).await.unwrap().entries.len();
+
+    let mut socket = Socket::open().unwrap();
+    // The kernel produces the first part, and then waits for it to be read.
+    let mut abandoned = Vec::new();
+    append_request(&mut abandoned, &request, NLM_F_REQUEST | NLM_F_DUMP, u32::MAX);
+    socket.send(&abandoned).await.unwrap();
+
+    // Loading a module may add a family meanwhile.
+    assert!(socket.dump(&request).await.unwrap().entries.len() >= family_count);
+    assert_eq!(socket.query(&get_family_request("nlctrl")).await.unwrap().len(), 1);
+}
+
 #[test]
 fn datagram_is_split_at_message_lengths_without_overread() {
     let mut datagram = Vec::new();
