@@ -11,6 +11,7 @@
 //! the fleet's `no_quorum` policy allows it ([`no_quorum_fallback`]).
 
 pub(crate) mod address_conflicts;
+pub mod address_prober;
 pub(crate) mod advert_comparison;
 pub mod foreign_master_coexistence;
 pub mod hand_back_requests;

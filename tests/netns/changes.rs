@@ -16,4 +16,5 @@ mod restart;
 mod safe_changes;
 mod schema;
 mod trying;
+mod used_addresses;
 mod wrong_addresses;

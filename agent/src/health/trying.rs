@@ -110,7 +110,8 @@ pub(crate) async fn run(
         let worst = outcomes.min_by_key(|it| (!matches!(it, Some(Err(_))), it.is_some()))??;
         Some(((server.pool.to_owned(), server.real_server), worst.clone()))
     });
-    TryResults { checks: checks.collect(), syns: syns.into_iter().flatten().collect() }
+    let syns = syns.into_iter().flatten().collect();
+    TryResults { checks: checks.collect(), syns, ..TryResults::default() }
 }
 
 fn turns_of(addresses: impl Iterator<Item = IpAddr>) -> BTreeMap<IpAddr, Arc<Turn>> {

@@ -1,4 +1,7 @@
-//! Sockets for VIP groups on trial. They receive and probe, and offer no way to advertise, announce or answer.
+//! Sockets for VIP groups on trial, and for the new VIPs of a change that is tried. They receive and probe, and offer no
+//! way to advertise, announce or answer.
+
+mod address_probes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

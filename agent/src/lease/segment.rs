@@ -72,6 +72,11 @@ impl SegmentSpec {
         specs
     }
 
+    /// Returns a segment that only probes `watched`.
+    pub(super) const fn for_probes(mac: Mac, watched: BTreeSet<IpAddr>) -> Self {
+        Self { mac, group_count: 0, watched, answered: BTreeSet::new() }
+    }
+
     /// Whether sockets that were opened for this specification can serve the group.
     pub(super) fn covers(&self, vip: &Vip) -> bool {
         let needed = if vip.attach == Attach::Responder { &self.answered } else { &self.watched };

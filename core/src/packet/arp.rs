@@ -1,9 +1,21 @@
 //! Encodes and decodes ARP frames for IPv4 over Ethernet (RFC 826).
 
+use std::fmt;
 use std::net::Ipv4Addr;
 
 /// An Ethernet address.
 pub type Mac = [u8; 6];
+
+/// Formats an Ethernet address as six hexadecimal bytes with colons.
+#[derive(Clone, Copy, Debug)]
+pub struct DisplayMac(pub Mac);
+
+impl fmt::Display for DisplayMac {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [a, b, c, d, e, last] = self.0;
+        write!(f, "{a:02x}:{b:02x}:{c:02x}:{d:02x}:{e:02x}:{last:02x}")
+    }
+}
 
 pub const BROADCAST: Mac = [0xff; 6];
 

@@ -26,7 +26,7 @@ use super::apply::{document_warnings, preview_apply, validate_change};
 use super::live_directors::live_directors;
 use super::pending_change::as_delta;
 use super::simulate::simulate_on_live_fleet;
-use super::try_change::{self, Attempt};
+use super::try_change::{self, Attempt, LocalProber};
 use super::{document_jobs, dry_run, preview_details};
 use crate::api::reads::read_desired_state::read_history;
 use crate::blocking::queue;
@@ -35,7 +35,6 @@ use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::membership::cluster_version;
 use crate::fleet::reports::node_status::NodeResponses;
-use crate::health::AllowedPrograms;
 use crate::status::ipvs_table::KernelReader;
 use crate::transport::channels::{Channels, one_line};
 
@@ -48,7 +47,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn plan_change(
     kernel: &KernelReader,
-    programs: &Arc<AllowedPrograms>,
+    prober: LocalProber<'_>,
     context: &CallContext,
     request: v1::PlanRequest,
 ) -> Result<v1::PlanResponse, CallError> {
@@ -56,7 +55,7 @@ pub(crate) async fn plan_change(
         try_change::authorize(&kernel.fleet, context, &request)?;
     }
     if request.clients_only && request.simulate.is_none() {
-        return plan_for_clients(&kernel.fleet, programs, context, &request).await;
+        return plan_for_clients(&kernel.fleet, prober, context, &request).await;
     }
     let mut is_stale = false;
     if request.document.is_some() && request.simulate.is_none() {
@@ -177,7 +176,7 @@ async fn plan_locally(
 /// Has the leader predict the effects on clients. It has the newest revision, and knows which directors are running.
 async fn plan_for_clients(
     fleet: &FleetHandle,
-    programs: &Arc<AllowedPrograms>,
+    prober: LocalProber<'_>,
     context: &CallContext,
     request: &v1::PlanRequest,
 ) -> Result<v1::PlanResponse, CallError> {
@@ -202,7 +201,7 @@ async fn plan_for_clients(
             state.members().filter(|it| it.is_director()).filter(is_running).cloned().collect();
         let reports = fleet.query_nodes(running).await;
         let (expected_revision, drain_ms) = (request.expected_revision, request.drain_ms);
-        let try_with = request.try_change.then_some(programs);
+        let try_with = request.try_change.then_some(prober);
         let mut undone = Some(Vec::new());
         // The comparison would let a lower role guess secrets.
         if let Some(base) = request.file_revision.filter(|_| context.role >= OperatorRole::Editor) {
@@ -232,7 +231,7 @@ struct Change<'a> {
     drain_ms: Option<u64>,
     context: &'a CallContext,
     /// Set if the change is also tried, which only the leader does.
-    try_with: Option<&'a Arc<AllowedPrograms>>,
+    try_with: Option<LocalProber<'a>>,
 }
 
 impl Change<'_> {
@@ -297,10 +296,10 @@ impl Change<'_> {
         let projected = Arc::new(queue::API.run(input_len, project).await?);
 
         let mut findings = Findings::default();
-        if let Some(programs) = try_with {
+        if let Some(prober) = try_with {
             let attempt = Attempt {
                 fleet,
-                programs,
+                prober,
                 context,
                 state,
                 projected: &projected,
@@ -313,7 +312,11 @@ impl Change<'_> {
         }
         let job = {
             let state = Arc::clone(state);
-            move || tried_client_effects(&state, &projected, &directors, &findings)
+            move || {
+                let mut effects = Vec::from_iter(findings.conflict_effects(&state, &directors));
+                effects.extend(tried_client_effects(&state, &projected, &directors, &findings));
+                effects
+            }
         };
         for effect in queue::API.run(input_len, job).await {
             match effect.impact {

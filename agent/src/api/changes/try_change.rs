@@ -10,9 +10,11 @@ use lvsmesh_core::change::preview::{
 };
 use lvsmesh_core::command::Command;
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::model::NodeId;
+use lvsmesh_core::kernel_target::Interfaces;
+use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;
+use lvsmesh_core::vrrp::address_prober::AddressUse;
 use lvsmesh_proto::convert::{decode_entry, encode_entry};
 use lvsmesh_proto::internal::v1::{TriedCheck, TriedSyn, TryChangeRequest, TryChangeResponse};
 use lvsmesh_proto::v1;
@@ -25,6 +27,7 @@ use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
 use crate::health::{AllowedPrograms, trying};
+use crate::lease::ListeningSockets;
 use crate::transport::channels::one_line;
 
 /// Maximum time for which probes are sent.
@@ -36,7 +39,7 @@ const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
 /// The part of the caller's timeout that is kept for collecting and judging the results.
 const JUDGING_MARGIN: Duration = Duration::from_millis(1500);
 
-const AWAITS_ROUTES: &str = "nothing was tried, because real servers may be reachable only by the routes that the change adds";
+const AWAITS_ROUTES: &str = "no real server was tried, because some may be reachable only by the routes that the change adds";
 
 /// Checks a request with `try_change`. Every agent on its way does, and the leader sees the original caller's role.
 pub(crate) fn authorize(
@@ -55,10 +58,43 @@ pub(crate) fn authorize(
     Ok(())
 }
 
+/// The parts of this machine's configuration that its probes need.
+#[derive(Clone, Copy)]
+pub(crate) struct LocalProber<'a> {
+    pub(crate) programs: &'a Arc<AllowedPrograms>,
+    pub(crate) interfaces: &'a Interfaces,
+}
+
+impl LocalProber<'_> {
+    /// Runs the share of `own`, which is this machine. `new` is the state after the change.
+    async fn run(
+        self,
+        plan: &TryPlan,
+        assignment: &Assignment,
+        new: &State,
+        own: &Member,
+        deadline: Instant,
+    ) -> TryResults {
+        let mut groups = plan.addresses(assignment, new, own);
+        for new in &mut groups {
+            new.group = self.interfaces.vips(std::slice::from_ref(&new.group)).remove(0);
+        }
+        let vips = match groups.is_empty() {
+            true => Vec::new(),
+            false => self.interfaces.vips(&new.declared_document().vips),
+        };
+        let (results, (addresses, listened_for)) = tokio::join!(
+            trying::run(plan, assignment, self.programs, &own.addresses, deadline),
+            ListeningSockets::probe_new_addresses(groups, vips, deadline)
+        );
+        TryResults { addresses, listened_for, ..results }
+    }
+}
+
 /// A change that the leader tries.
 pub(crate) struct Attempt<'a> {
     pub(crate) fleet: &'a FleetHandle,
-    pub(crate) programs: &'a Arc<AllowedPrograms>,
+    pub(crate) prober: LocalProber<'a>,
     pub(crate) context: &'a CallContext,
     pub(crate) state: &'a Arc<State>,
     pub(crate) projected: &'a Arc<ProjectedState>,
@@ -118,9 +154,8 @@ impl Attempt<'_> {
         }
         let deadline = Instant::now() + time_limit;
         if director == self.fleet.identity.id {
-            return Ok(
-                trying::run(plan, assignment, self.programs, &member.addresses, deadline).await
-            );
+            let new = &self.projected.next;
+            return Ok(self.prober.run(plan, assignment, new, member, deadline).await);
         }
         let request = TryChangeRequest {
             entry: encode_entry(self.command, "", 0, 0),
@@ -141,7 +176,7 @@ impl Attempt<'_> {
 /// Sends this director's share of the probes, at the leader's request.
 pub(crate) async fn handle_request(
     fleet: &FleetHandle,
-    programs: &Arc<AllowedPrograms>,
+    prober: LocalProber<'_>,
     request: TryChangeRequest,
 ) -> Result<TryChangeResponse, CallError> {
     let TryChangeRequest { entry, revision, pools, services, time_limit_ms } = request;
@@ -153,18 +188,22 @@ pub(crate) async fn handle_request(
     let Some(own) = state.member(fleet.identity.id).filter(|it| it.is_director()) else {
         return Err(CallError::NotDirector { action: "try a change".to_owned() });
     };
-    let addresses = own.addresses.clone();
+    let own = own.clone();
 
     let input_len = entry.len() + document_jobs::estimated_state_len(&state);
-    let select = move || -> Result<TryPlan, CallError> {
+    let select = move || -> Result<(TryPlan, State), CallError> {
         let decoded = decode_entry(&entry)
             .map_err(|error| CallError::Field { field: "entry", reason: chain(&error) })?;
-        Ok(TryPlan::new(&state, &ProjectedState::new(&state, Some(decoded.command))?.next))
+        let new = ProjectedState::new(&state, Some(decoded.command))?.next;
+        Ok((TryPlan::new(&state, &new), new))
     };
-    let plan = queue::API.run(input_len, select).await?;
-    let assignment =
-        Assignment { pools: pools.into_iter().collect(), services: services.into_iter().collect() };
-    Ok(encode_results(trying::run(&plan, &assignment, programs, &addresses, deadline).await))
+    let (plan, new) = queue::API.run(input_len, select).await?;
+    let assignment = Assignment {
+        pools: pools.into_iter().collect(),
+        services: services.into_iter().collect(),
+        has_addresses: false,
+    };
+    Ok(encode_results(prober.run(&plan, &assignment, &new, &own, deadline).await))
 }
 
 fn encode_results(results: TryResults) -> TryChangeResponse {
@@ -188,5 +227,5 @@ fn decode_results(response: TryChangeResponse) -> TryResults {
     let syns = response.syns.into_iter().filter_map(|it| {
         Some((Syn { server: it.server.parse().ok()?, to: it.to.parse().ok()? }, it.accepted))
     });
-    TryResults { checks: checks.collect(), syns: syns.collect() }
+    TryResults { checks: checks.collect(), syns: syns.collect(), ..TryResults::default() }
 }

@@ -75,8 +75,9 @@ implement_service!(
             let mut context =
                 CallContext::for_idempotent_call_by(&request, &request.get_ref().unverified_author);
             context.is_preview = true;
-            let Handles { kernel_reader, allowed_programs, .. } = &self.handles;
-            plan::plan_change(kernel_reader, allowed_programs, &context, request.into_inner()).await
+            let prober = self.handles.local_prober();
+            plan::plan_change(&self.handles.kernel_reader, prober, &context, request.into_inner())
+                .await
         }
 
         async fn confirm(

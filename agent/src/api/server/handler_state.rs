@@ -2,6 +2,7 @@
 
 use crate::api::changes::change_trace::Traces;
 use crate::api::changes::pending_change::ChangeHandles;
+use crate::api::changes::try_change::LocalProber;
 use crate::api::traffic::push_pool_members::PoolSync;
 use crate::controllers::hash_scheduler_sync::HashOrder;
 use crate::controllers::vip_handover::Handover;
@@ -46,4 +47,10 @@ pub(crate) struct Handles {
     pub(crate) hints: Hints,
     pub(crate) on_demand_checks: OnDemandChecks,
     pub(crate) shutdown: CancellationToken,
+}
+
+impl Handles {
+    pub(crate) const fn local_prober(&self) -> LocalProber<'_> {
+        LocalProber { programs: &self.allowed_programs, interfaces: &self.data_path.interfaces }
+    }
 }

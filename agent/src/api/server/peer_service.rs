@@ -414,8 +414,8 @@ implement_service!(
             &self,
             request: Request<wire::TryChangeRequest>,
         ) -> Result<wire::TryChangeResponse, CallError> {
-            let (fleet, programs) = (&self.handles.fleet, &self.handles.allowed_programs);
-            try_change::handle_request(fleet, programs, request.into_inner()).await
+            let prober = self.handles.local_prober();
+            try_change::handle_request(&self.handles.fleet, prober, request.into_inner()).await
         }
 
         async fn recall(

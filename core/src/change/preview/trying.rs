@@ -8,6 +8,7 @@
 
 mod assignments;
 mod findings;
+mod new_addresses;
 #[cfg(test)]
 mod tests;
 
@@ -26,10 +27,11 @@ use crate::health::data_path::listeners;
 use crate::health::probes::{ForwardingPath, PoolQueries, Query, agent_addresses};
 use crate::model::text::summarize;
 use crate::model::{
-    Check, CheckKind, Document, Forwarding, HeaderValue, Pool, Through, VipRoute, VipRule,
+    Check, CheckKind, Document, Forwarding, HeaderValue, Member, Pool, Through, VipRoute, VipRule,
 };
 use crate::model::{PoolIndex, VipIndex};
 use crate::state::State;
+use crate::vrrp::address_prober::NewAddresses;
 
 /// Maximum number of distinct health check probes for one change.
 const MAX_QUERIES: usize = 512;
@@ -48,7 +50,8 @@ const MAX_CONTROLS: usize = 3;
 pub struct TryPlan {
     pools: Vec<PoolPlan>,
     paths: Vec<PathPlan>,
-    /// Whether nothing is tried, because real servers may be reachable only after the change.
+    addresses: Vec<NewAddresses>,
+    /// Whether no real server is tried, because some may be reachable only after the change.
     pub awaits_routes: bool,
 }
 
@@ -121,13 +124,14 @@ impl TryPlan {
     /// Selects the probes for the change from `old` to `new`.
     #[must_use]
     pub fn new(old: &State, new: &State) -> Self {
+        let addresses = new_addresses::select(old, new);
         let old_routes = holder_routes(old.document());
         if holder_routes(new.document()).difference(&old_routes).any(|it| it.may_be_needed(new)) {
-            return Self { awaits_routes: true, ..Self::default() };
+            return Self { addresses, awaits_routes: true, ..Self::default() };
         }
         let mut pools = pool_plans(old, new);
         sample_pools(&mut pools, new.document());
-        Self { pools, paths: path_plans(old, new), awaits_routes: false }
+        Self { pools, paths: path_plans(old, new), addresses, awaits_routes: false }
     }
 
     /// Returns the health check probes that belong to `assignment`.
@@ -151,6 +155,27 @@ impl TryPlan {
         paths.flat_map(PathPlan::syns).collect()
     }
 
+    /// Returns the new VIPs that belong to `assignment`. `director` does not probe those of a failover set that it may
+    /// not hold, because its interface of that name may be on another network. `new` is the state after the change.
+    #[must_use]
+    pub fn addresses(
+        &self,
+        assignment: &Assignment,
+        new: &State,
+        director: &Member,
+    ) -> Vec<NewAddresses> {
+        if !assignment.has_addresses {
+            return Vec::new();
+        }
+        let mut sets = new.document().failover_sets();
+        sets.retain(|set| new.document().may_hold(set, director));
+        let mut groups = self.addresses.clone();
+        for NewAddresses { group, .. } in &mut groups {
+            group.probe &= sets.contains(&group.failover_set);
+        }
+        groups
+    }
+
     /// Describes for the audit log where the probes go, and which files they read. The document itself is not stored.
     #[must_use]
     pub fn audit_description(&self) -> String {
@@ -169,6 +194,10 @@ impl TryPlan {
         let mut parts = Vec::new();
         if !targets.is_empty() {
             parts.push(format!("probes {}", summarize(targets.iter())));
+        }
+        if !self.addresses.is_empty() {
+            let vips = self.addresses.iter().flat_map(|it| &it.addresses);
+            parts.push(format!("checks the new VIPs {}", summarize(vips)));
         }
         if !files.is_empty() {
             parts.push(format!("reads {}", summarize(files.iter())));

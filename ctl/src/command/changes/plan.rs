@@ -35,7 +35,8 @@ pub(crate) struct Plan {
     #[arg(long, value_name = "N")]
     expected_revision: Option<u64>,
 
-    /// Also run the new health checks, and probe new direct-routing servers, for up to 5 s. Needs the role `editor`.
+    /// Also run the new health checks, and probe new VIPs and direct-routing servers, for up to 5 s. Needs the role
+    /// `editor`.
     #[arg(long = "try")]
     try_change: bool,
 }

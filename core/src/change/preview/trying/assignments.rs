@@ -16,6 +16,8 @@ pub struct Assignment {
     pub pools: BTreeSet<String>,
     /// The services whose new direct-routing servers it probes.
     pub services: BTreeSet<String>,
+    /// Whether it checks the new VIPs. All directors do, because each has its own gateways, VRRP daemon and adverts.
+    pub has_addresses: bool,
 }
 
 impl TryPlan {
@@ -28,6 +30,9 @@ impl TryPlan {
         leader: NodeId,
     ) -> BTreeMap<NodeId, Assignment> {
         let mut assignments: BTreeMap<NodeId, Assignment> = BTreeMap::new();
+        for director in directors.interfaces.keys().filter(|_| !self.addresses.is_empty()) {
+            assignments.entry(*director).or_default().has_addresses = true;
+        }
         if self.pools.is_empty() && self.paths.is_empty() {
             return assignments;
         }

@@ -4,14 +4,18 @@
 //! director that was to send it. Anything else is unknown, and never counts as a failure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
+use super::new_addresses::{self, Conflict};
 use super::{Assignment, PathPlan, PoolPlan, Syn, TryPlan};
+use crate::change::preview::client_effects::{ClientEffect, LiveDirectors};
 use crate::change::preview::direct_routing::NewServer;
 use crate::command::{Command, HealthChange};
 use crate::health::Unhealthy;
 use crate::model::text::summarize;
 use crate::state::State;
+use crate::vrrp::address_prober::AddressUse;
 
 /// One director's results. A probe that was not sent, or that the time limit cut short, has no entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,6 +24,10 @@ pub struct TryResults {
     pub checks: BTreeMap<(String, SocketAddr), Result<(), String>>,
     /// Whether the server accepted the SYN.
     pub syns: BTreeMap<Syn, bool>,
+    /// Who uses each new VIP.
+    pub addresses: BTreeMap<IpAddr, AddressUse>,
+    /// For how long the director has received adverts, while it checked the new VIPs.
+    pub listened_for: Duration,
 }
 
 /// What trying a change has shown. The default is that of a change that was not tried.
@@ -31,6 +39,7 @@ pub struct Findings {
     undecided: Vec<HealthChange>,
     /// By the VIP with the port, and the server's address.
     paths: BTreeMap<(SocketAddr, SocketAddr), PathFinding>,
+    conflicts: Vec<Conflict>,
     /// The pools in which every new probe has a result, and whether all passed.
     pub(in crate::change::preview) complete_pools: BTreeMap<String, bool>,
     /// What was tried, and with which result, for the operator.
@@ -55,7 +64,9 @@ impl TryPlan {
     /// Combines the results. A director that has not answered is listed with empty results.
     #[must_use]
     pub fn findings(&self, reports: Reports<'_>) -> Findings {
-        let mut findings = Findings::default();
+        let results = reports.iter().map(|(_, results)| results);
+        let (conflicts, lines) = new_addresses::judge(&self.addresses, results);
+        let mut findings = Findings { conflicts, lines, ..Findings::default() };
         let mut failing = BTreeSet::new();
         for pool in &self.pools {
             findings.add_pool(pool, reports);
@@ -183,6 +194,15 @@ impl Findings {
                 summarize(servers.iter())
             ));
         }
+    }
+
+    /// Returns the effects of new VIPs that other hosts use. `state` is the state before the change.
+    pub fn conflict_effects(
+        &self,
+        state: &State,
+        directors: &LiveDirectors,
+    ) -> impl Iterator<Item = ClientEffect> {
+        self.conflicts.iter().map(|it| it.effect(state, directors))
     }
 
     pub(in crate::change::preview) fn path(

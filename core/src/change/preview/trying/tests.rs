@@ -1,5 +1,7 @@
 //! Which probes test a change, who sends them, and what follows from their results.
 
+mod new_addresses;
+
 use super::*;
 use crate::change::preview::tests::{apply, directors, document, fleet_with, ip, servers};
 use crate::change::preview::{Impact, ProjectedState, tried_client_effects};
@@ -85,7 +87,11 @@ impl Case {
             });
             let syns =
                 self.plan.syns(&assignment).into_iter().filter_map(|it| Some((it, accepts(it)?)));
-            let results = TryResults { checks: checks.collect(), syns: syns.collect() };
+            let results = TryResults {
+                checks: checks.collect(),
+                syns: syns.collect(),
+                ..TryResults::default()
+            };
             (assignment, results)
         };
         let reports: Vec<_> = self.assignments().into_iter().map(report).collect();
