@@ -17,6 +17,7 @@
 //! | `persisted_lease_promise.rs`, `realtime.rs` | the promise record; CPU priority |
 //! | `work_budget.rs` | the time that one iteration may spend on single addresses |
 
+mod address_probes;
 mod address_renewal;
 mod advert_mismatch;
 mod advert_socket;
@@ -45,6 +46,7 @@ mod thread;
 mod vip_group;
 mod work_budget;
 
+pub(crate) use address_probes::probe_new_addresses;
 pub(crate) use advert_mismatch::Reason;
 pub use commands::queue;
 pub(crate) use commands::{LeaseCommand, LeaseInputs, WithoutQuorum};
@@ -59,6 +61,5 @@ pub use realtime::RealTimeHandle;
 pub(crate) use status::FilterFault;
 pub use status::{LeaseStatus, Tenure, Unleased};
 pub use thread::spawn;
-pub(crate) use vip_group::DisplayMac;
 
 pub(crate) use crate::telemetry::vip_list::{format_addresses, format_vips};

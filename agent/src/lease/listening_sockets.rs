@@ -1,7 +1,4 @@
-//! Sockets for VIP groups on trial, and for the new VIPs of a change that is tried. They receive and probe, and offer no
-//! way to advertise, announce or answer.
-
-mod address_probes;
+//! Sockets for VIP groups on trial. They receive and probe, and offer no way to advertise, announce or answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -128,6 +125,6 @@ impl ListeningSockets {
 }
 
 /// Returns the packets that `read` yields before its first empty batch.
-fn read_batches<T>(read: impl FnMut() -> Vec<T>) -> impl Iterator<Item = T> {
+pub(super) fn read_batches<T>(read: impl FnMut() -> Vec<T>) -> impl Iterator<Item = T> {
     std::iter::repeat_with(read).take(MAX_BATCHES).take_while(|batch| !batch.is_empty()).flatten()
 }

@@ -17,7 +17,6 @@ use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 
 pub(super) use self::context::GroupContext;
 pub(super) use self::removals::PendingRemovals;
-pub(crate) use self::warnings::DisplayMac;
 use super::advert_mismatch::Mismatches;
 use super::advert_socket::AdvertKey;
 use super::egress_filter::FilterRegistration;

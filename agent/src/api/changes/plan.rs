@@ -312,11 +312,7 @@ impl Change<'_> {
         }
         let job = {
             let state = Arc::clone(state);
-            move || {
-                let mut effects = Vec::from_iter(findings.conflict_effects(&state, &directors));
-                effects.extend(tried_client_effects(&state, &projected, &directors, &findings));
-                effects
-            }
+            move || tried_client_effects(&state, &projected, &directors, &findings)
         };
         for effect in queue::API.run(input_len, job).await {
             match effect.impact {

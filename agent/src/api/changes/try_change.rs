@@ -16,7 +16,10 @@ use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::address_prober::AddressUse;
 use lvsmesh_proto::convert::{decode_entry, encode_entry};
-use lvsmesh_proto::internal::v1::{TriedCheck, TriedSyn, TryChangeRequest, TryChangeResponse};
+use lvsmesh_proto::internal::v1::tried_address::User;
+use lvsmesh_proto::internal::v1::{
+    TriedAddress, TriedCheck, TriedSyn, TryChangeRequest, TryChangeResponse,
+};
 use lvsmesh_proto::v1;
 use tokio::time::{Instant, timeout_at};
 
@@ -27,7 +30,7 @@ use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
 use crate::health::{AllowedPrograms, trying};
-use crate::lease::ListeningSockets;
+use crate::lease::probe_new_addresses;
 use crate::transport::channels::one_line;
 
 /// Maximum time for which probes are sent.
@@ -85,7 +88,7 @@ impl LocalProber<'_> {
         };
         let (results, (addresses, listened_for)) = tokio::join!(
             trying::run(plan, assignment, self.programs, &own.addresses, deadline),
-            ListeningSockets::probe_new_addresses(groups, vips, deadline)
+            probe_new_addresses(groups, vips, deadline)
         );
         TryResults { addresses, listened_for, ..results }
     }
@@ -162,6 +165,7 @@ impl Attempt<'_> {
             revision: self.state.revision(),
             pools: assignment.pools.iter().cloned().collect(),
             services: assignment.services.iter().cloned().collect(),
+            addresses: assignment.has_addresses,
             time_limit_ms: u64::try_from(time_limit.as_millis()).unwrap_or_default(),
         };
         let mut peer = self.fleet.channels.peer_client(member);
@@ -179,7 +183,7 @@ pub(crate) async fn handle_request(
     prober: LocalProber<'_>,
     request: TryChangeRequest,
 ) -> Result<TryChangeResponse, CallError> {
-    let TryChangeRequest { entry, revision, pools, services, time_limit_ms } = request;
+    let TryChangeRequest { entry, revision, pools, services, addresses, time_limit_ms } = request;
     let deadline = Instant::now() + Duration::from_millis(time_limit_ms).min(TIME_LIMIT);
     let mut applied = fleet.raft.state.clone();
     // If this node is still behind at the deadline, the change is rejected as stale.
@@ -201,7 +205,7 @@ pub(crate) async fn handle_request(
     let assignment = Assignment {
         pools: pools.into_iter().collect(),
         services: services.into_iter().collect(),
-        has_addresses: false,
+        has_addresses: addresses,
     };
     Ok(encode_results(prober.run(&plan, &assignment, &new, &own, deadline).await))
 }
@@ -217,7 +221,22 @@ fn encode_results(results: TryResults) -> TryChangeResponse {
         to: syn.to.to_string(),
         accepted,
     });
-    TryChangeResponse { checks: checks.collect(), syns: syns.collect() }
+    let addresses = results.addresses.into_iter().map(|(address, result)| {
+        let (user, mac) = match result {
+            AddressUse::Free => (User::Nobody, Vec::new()),
+            AddressUse::AnsweringNetwork => (User::AnsweringNetwork, Vec::new()),
+            AddressUse::Host(mac) => (User::Host, mac.to_vec()),
+            AddressUse::Gateway => (User::Gateway, Vec::new()),
+            AddressUse::VrrpRouter => (User::VrrpRouter, Vec::new()),
+        };
+        TriedAddress { address: address.to_string(), user: user.into(), mac }
+    });
+    TryChangeResponse {
+        checks: checks.collect(),
+        syns: syns.collect(),
+        addresses: addresses.collect(),
+        listened_ms: u64::try_from(results.listened_for.as_millis()).unwrap_or_default(),
+    }
 }
 
 fn decode_results(response: TryChangeResponse) -> TryResults {
@@ -227,5 +246,21 @@ fn decode_results(response: TryChangeResponse) -> TryResults {
     let syns = response.syns.into_iter().filter_map(|it| {
         Some((Syn { server: it.server.parse().ok()?, to: it.to.parse().ok()? }, it.accepted))
     });
-    TryResults { checks: checks.collect(), syns: syns.collect(), ..TryResults::default() }
+    let addresses = response.addresses.into_iter().filter_map(|it| {
+        let result = match it.user() {
+            User::Unspecified => return None,
+            User::Nobody => AddressUse::Free,
+            User::AnsweringNetwork => AddressUse::AnsweringNetwork,
+            User::Host => AddressUse::Host(it.mac[..].try_into().ok()?),
+            User::Gateway => AddressUse::Gateway,
+            User::VrrpRouter => AddressUse::VrrpRouter,
+        };
+        Some((it.address.parse().ok()?, result))
+    });
+    TryResults {
+        checks: checks.collect(),
+        syns: syns.collect(),
+        addresses: addresses.collect(),
+        listened_for: Duration::from_millis(response.listened_ms),
+    }
 }

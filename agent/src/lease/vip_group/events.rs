@@ -1,8 +1,8 @@
 //! Logs and counts the events of a group.
 
+use lvsmesh_core::packet::arp::DisplayMac;
 use lvsmesh_core::vip_engine::{AddressClaim, AdvertFault, Event};
 
-use super::warnings::DisplayMac;
 use super::{GroupContext, VipGroup};
 use crate::lease::advert_mismatch::Reason;
 use crate::lease::format_addresses;

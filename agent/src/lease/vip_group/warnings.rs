@@ -1,6 +1,5 @@
 //! Builds a group's status and warnings for operators.
 
-use std::fmt;
 use std::net::IpAddr;
 
 use lvsmesh_core::doctor::STRANGER_REMEDY;
@@ -8,7 +7,7 @@ use lvsmesh_core::doctor::network::vip_conflict_message;
 use lvsmesh_core::failover::SenderId;
 use lvsmesh_core::model::{Attach, Peers};
 use lvsmesh_core::notify::hooks::Claim;
-use lvsmesh_core::packet::arp::Mac;
+use lvsmesh_core::packet::arp::{DisplayMac, Mac};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::{AddressClaim, Group, UnrelatedRouter};
 use lvsmesh_core::vrrp::foreign_master_coexistence::State;
@@ -289,13 +288,4 @@ fn describe_stranger((mac, address): (Mac, IpAddr)) -> String {
 
 fn describe_claim(AddressClaim { address, mac, .. }: AddressClaim) -> String {
     format!("{} answers ARP or NDP for {address}", DisplayMac(mac))
-}
-
-pub(crate) struct DisplayMac(pub(crate) Mac);
-
-impl fmt::Display for DisplayMac {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [a, b, c, d, e, last] = self.0;
-        write!(f, "{a:02x}:{b:02x}:{c:02x}:{d:02x}:{e:02x}:{last:02x}")
-    }
 }

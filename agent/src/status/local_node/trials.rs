@@ -2,11 +2,11 @@
 
 use std::cell::LazyCell;
 
+use lvsmesh_core::packet::arp::DisplayMac;
 use lvsmesh_core::vrrp::trial_observer::Server;
 use lvsmesh_proto::internal::v1::{SelfResponse, TrialObservation};
 
 use super::{LocalNode, Snapshot};
-use crate::lease::DisplayMac;
 
 impl LocalNode {
     pub(super) fn fill_trials(&self, snapshot: &Snapshot, response: &mut SelfResponse) {

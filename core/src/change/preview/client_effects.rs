@@ -79,6 +79,7 @@ pub fn tried_client_effects(
     findings: &Findings,
 ) -> Vec<ClientEffect> {
     let mut effects = addresses::effects(state, &projected.next, directors);
+    effects.extend(findings.conflict_effects(state, directors));
     let old = state.declared_document();
     let new = projected.next.document();
     let successions = successions(old, new);

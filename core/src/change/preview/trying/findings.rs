@@ -197,7 +197,7 @@ impl Findings {
     }
 
     /// Returns the effects of new VIPs that other hosts use. `state` is the state before the change.
-    pub fn conflict_effects(
+    pub(in crate::change::preview) fn conflict_effects(
         &self,
         state: &State,
         directors: &LiveDirectors,

@@ -35,8 +35,8 @@ fn effects(case: &Case, directors: &LiveDirectors, uses: &[AddressUse]) -> Vec<(
         (Assignment::default(), results)
     };
     let findings = case.plan.findings(&Vec::from_iter(uses.iter().map(report)));
-    let effects = findings.conflict_effects(&case.state, directors);
-    effects.map(|it| (it.impact, it.description)).collect()
+    let effects = tried_client_effects(&case.state, &case.projected, directors, &findings);
+    effects.into_iter().map(|it| (it.impact, it.description)).collect()
 }
 
 #[test]

@@ -15,10 +15,10 @@ use nix::net::if_::if_indextoname;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{ListeningSockets, read_batches};
-use crate::lease::advert_socket::{AdvertKey, AdvertSocket, AdvertSocketSpec};
-use crate::lease::interface::{Interface, resolve_interfaces};
-use crate::lease::segment::{Segment, SegmentSpec};
+use super::advert_socket::{AdvertKey, AdvertSocket, AdvertSocketSpec};
+use super::interface::{Interface, resolve_interfaces};
+use super::listening_sockets::read_batches;
+use super::segment::{Segment, SegmentSpec};
 
 /// Interval at which probes are sent and the sockets are read.
 const TICK: Duration = Duration::from_millis(10);
@@ -33,34 +33,31 @@ struct Session {
     gateways: BTreeSet<IpAddr>,
 }
 
-impl ListeningSockets {
-    /// Returns who uses each address, and for how long adverts were received. An address has no result if its interface
-    /// cannot be used, or if `deadline` comes first. `vips` are all groups of the new document. Both lists have this
-    /// machine's interface names.
-    pub(crate) async fn probe_new_addresses(
-        groups: Vec<NewAddresses>,
-        vips: Vec<Vip>,
-        deadline: Instant,
-    ) -> (BTreeMap<IpAddr, AddressUse>, Duration) {
-        if groups.is_empty() {
-            return Default::default();
-        }
-        let opened =
-            timeout_at(deadline, spawn_blocking(move || Session::open(groups, &vips, deadline)))
-                .await;
-        let Ok(Ok(mut session)) = opened else { return Default::default() };
-        let start = Instant::now();
-        while !session.step(start.elapsed()) && Instant::now() < deadline {
-            sleep_until(deadline.min(Instant::now() + TICK)).await;
-        }
-        let listened_for = start.elapsed();
-        let gateways = session.gateways.iter().map(|it| (*it, AddressUse::Gateway));
-        let probed = session.links.iter().flat_map(|(prober, _)| prober.results());
-        let results = gateways.chain(probed).collect();
-        // Closing a packet socket waits for an RCU grace period, which would add up over many interfaces.
-        drop(spawn_blocking(move || drop(session)));
-        (results, listened_for)
+/// Returns who uses each address, and for how long adverts were received. An address has no result if its interface
+/// cannot be used, or if `deadline` comes first. `vips` are all groups of the new document. Both lists have this
+/// machine's interface names.
+pub(crate) async fn probe_new_addresses(
+    groups: Vec<NewAddresses>,
+    vips: Vec<Vip>,
+    deadline: Instant,
+) -> (BTreeMap<IpAddr, AddressUse>, Duration) {
+    if groups.is_empty() {
+        return Default::default();
     }
+    let opened =
+        timeout_at(deadline, spawn_blocking(move || Session::open(groups, &vips, deadline))).await;
+    let Ok(Ok(mut session)) = opened else { return Default::default() };
+    let start = Instant::now();
+    while !session.step(start.elapsed()) && Instant::now() < deadline {
+        sleep_until(deadline.min(Instant::now() + TICK)).await;
+    }
+    let listened_for = start.elapsed();
+    let gateways = session.gateways.iter().map(|it| (*it, AddressUse::Gateway));
+    let probed = session.links.iter().flat_map(|(prober, _)| prober.results());
+    let results = gateways.chain(probed).collect();
+    // Closing a packet socket waits for an RCU grace period, which would add up over many interfaces.
+    drop(spawn_blocking(move || drop(session)));
+    (results, listened_for)
 }
 
 impl Session {
