@@ -1,10 +1,12 @@
 //! Adds, changes and removes single objects of the current revision, with `KEY=VALUE` settings.
 
+mod default_ports;
+
 use std::path::Path;
 
 use lvsmesh_common::text::{self, Text};
 use lvsmesh_core::document::secrets::redact_revision_message;
-use lvsmesh_core::document::{self, Draft, NO_CHECK, Value};
+use lvsmesh_core::document::{self, NO_CHECK, Value};
 use lvsmesh_core::model::{Document, Scheduler, Service, tiers};
 
 use crate::command::changes::conflict_backoff::ConflictBackoff;
@@ -15,6 +17,7 @@ use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
 use crate::output::Outcome;
+use default_ports::read_edited;
 
 /// A kind of object that can be edited individually.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -252,7 +255,7 @@ fn set_fleet_fields(
         Setting::clearing("failback_delay").apply_to(fleet)?;
     }
     settings.iter().try_for_each(|setting| setting.apply_to(fleet))?;
-    decode_edited(&tree, cluster_version)
+    decode_edited(document, tree, cluster_version)
 }
 
 fn set_object_fields(
@@ -348,7 +351,8 @@ fn merge_objects(
             }
         }
     }
-    let draft = Draft::read(&tree).map_err(|faults| Failure::from_faults(name, &faults))?;
+    let draft =
+        read_edited(document, tree).map_err(|faults| Failure::from_faults(name, &faults))?;
     let merged = draft.for_fleet(document, cluster_version);
     let services = merged.services.iter().filter(|it| in_file.contains(&("services", &it.name)));
     let mut used: Vec<(&str, &str)> = Vec::new();
@@ -375,13 +379,17 @@ fn with_changed_list(
 ) -> Result<Document, Failure> {
     let mut tree = document::encode(document);
     change(list_mut(&mut tree, kind.list_key))?;
-    decode_edited(&tree, cluster_version)
+    decode_edited(document, tree, cluster_version)
 }
 
 /// Decodes an edited copy of the fleet's document. Only its new objects and its cleared keys omit a key whose default
 /// could change something, and they get what a new fleet of this cluster version would.
-fn decode_edited(tree: &Value, cluster_version: u32) -> Result<Document, Failure> {
-    let draft = Draft::read(tree)
+fn decode_edited(
+    document: &Document,
+    tree: Value,
+    cluster_version: u32,
+) -> Result<Document, Failure> {
+    let draft = read_edited(document, tree)
         .map_err(|faults| Failure::from_faults("the changed document", &faults))?;
     Ok(draft.for_fleet(&Document::default(), cluster_version))
 }

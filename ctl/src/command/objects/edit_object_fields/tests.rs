@@ -1,4 +1,4 @@
-use lvsmesh_core::model::{Attach, Check, CheckKind, Pool, RealServer, Service, Vip};
+use lvsmesh_core::model::{Attach, Check, CheckKind, Pool, PoolSource, RealServer, Service, Vip};
 
 use lvsmesh_core::version::LEVEL;
 
@@ -56,6 +56,42 @@ fn add_set_and_remove_edit_the_named_object_or_reject_invalid_input() {
         set_object_fields(&before, LEVEL, SERVICE, "web", &parse_settings(&["name=other"]))
             .is_err()
     );
+}
+
+#[test]
+fn real_servers_with_the_default_port_follow_an_edit_that_makes_it_invalid() {
+    let before = sample_document();
+    let port = |edited: Result<Document, Failure>| -> Result<u16, String> {
+        let edited = edited.map_err(|it| it.details.concat())?;
+        let PoolSource::Listed(listed) = &edited.pools[0].source else { panic!("not listed") };
+        Ok(listed[0].port)
+    };
+    let add = |before: &Document, more: &[&str]| {
+        let keys = parse_settings(&[&["vip=web", "port=443", "pool=web"], more].concat());
+        port(add_object(before, LEVEL, SERVICE, "https", &keys))
+    };
+    let set = |kind, setting| {
+        port(set_object_fields(&before, LEVEL, kind, "web", &parse_settings(&[setting])))
+    };
+    assert_eq!(add(&before, &[]), Ok(0));
+    assert_eq!(add(&before, &["forwarding=nat"]), Ok(80));
+    assert_eq!(set(SERVICE, "port=8080"), Ok(8080));
+    let file = parse_setting("file={services: [{name: https, vip: web, port: 443, pool: web}]}");
+    assert_eq!(port(merge_objects(&before, LEVEL, file.unwrap().value().unwrap(), "")), Ok(0));
+
+    // These ports were not omitted.
+    let refusal = set(POOL, "real_servers=[{address: 192.0.2.3, port: 81}]").unwrap_err();
+    assert!(refusal.contains("81 is not the port"), "{refusal}");
+    let mut unused = before.clone();
+    unused.services.clear();
+    assert!(add(&unused, &[]).unwrap_err().contains("80 is not the port"));
+
+    // As in a file, the check needs a port of its own.
+    let mut checked = before.clone();
+    checked.pools[0].checks = vec![Check::new(CheckKind::Tcp)];
+    assert!(add(&checked, &[]).unwrap_err().contains("check.port: is missing"));
+    checked.pools[0].checks[0].port = Some(80);
+    assert_eq!(add(&checked, &[]), Ok(0));
 }
 
 #[test]
