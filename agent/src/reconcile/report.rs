@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use lvsmesh_core::doctor::Finding;
 use lvsmesh_core::kernel_diff::hash_schedulers::digest;
@@ -15,6 +15,9 @@ use lvsmesh_core::state::{ReadinessReports, State};
 
 /// Maximum number of similar warnings to list before the rest are only counted.
 const MAX_LISTED_LINES: usize = 16;
+
+/// Time in which all directors apply a change to their hash tables.
+const HASH_SETTLING_TIME: Duration = Duration::from_secs(5);
 
 /// Why an agent that has just started is not ready.
 pub(super) const KERNEL_NOT_READ_YET: &str = "the agent has not read the kernel state yet";
@@ -70,6 +73,8 @@ pub struct NodeReport {
     /// A digest of the scheduling inputs of each owned service with a hash scheduler. Directors with equal digests pick
     /// the same real servers.
     pub hashed: BTreeMap<ServiceKey, u64>,
+    /// When each digest in `hashed` last changed.
+    pub(crate) hashed_at: BTreeMap<ServiceKey, Instant>,
     /// Operator warnings that no other field covers, one line each.
     pub warnings: Vec<String>,
     /// Problems that make clients fail although the kernel matches the plan, one line each with the remedy.
@@ -108,6 +113,7 @@ impl Default for NodeReport {
             missing_ipvs: None,
             vips_attached: vec![],
             hashed: BTreeMap::new(),
+            hashed_at: BTreeMap::new(),
             warnings: vec![],
             faults: vec![],
             obstacles: vec![],
@@ -218,12 +224,10 @@ impl NodeReport {
         let keys: Vec<ServiceKey> = match extent {
             Extent::All => {
                 self.foreign.clear();
-                self.hashed.clear();
                 plan.table.keys().copied().collect()
             }
             Extent::Only(keys) => {
                 self.foreign.retain(|key| !keys.contains(key));
-                self.hashed.retain(|key, _| !keys.contains(key));
                 keys.iter().copied().collect()
             }
         };
@@ -233,8 +237,31 @@ impl NodeReport {
         let services = keys.into_iter().filter(|key| plan.table.contains_key(key));
         let observed_services =
             services.filter_map(|key| Some((key, observed.table.as_ref()?.get(&key)?)));
-        self.hashed
-            .extend(observed_services.filter_map(|(key, service)| Some((key, digest(service)?))));
+        let digests = observed_services.filter_map(|(key, service)| Some((key, digest(service)?)));
+        self.replace_hashed(extent, digests.collect(), Instant::now());
+    }
+
+    fn replace_hashed(
+        &mut self,
+        extent: &Extent,
+        digests: BTreeMap<ServiceKey, u64>,
+        now: Instant,
+    ) {
+        let is_kept = |key: &ServiceKey| {
+            digests.contains_key(key) || matches!(extent, Extent::Only(keys) if !keys.contains(key))
+        };
+        self.hashed.retain(|key, _| is_kept(key));
+        self.hashed_at.retain(|key, _| is_kept(key));
+        for (key, digest) in digests {
+            if self.hashed.insert(key, digest) != Some(digest) {
+                self.hashed_at.insert(key, now);
+            }
+        }
+    }
+
+    /// Whether the service's hash table has changed so recently that another director's may still differ.
+    pub(crate) fn is_hash_table_settling(&self, service: &ServiceKey, now: Instant) -> bool {
+        self.hashed_at.get(service).is_some_and(|at| now < *at + HASH_SETTLING_TIME)
     }
 }
 
@@ -253,8 +280,25 @@ pub(super) fn truncate_lines<T: ToString>(lines: impl IntoIterator<Item = T>) ->
 
 #[cfg(test)]
 mod tests {
+    use lvsmesh_core::model::Protocol;
+
     use super::*;
-    use crate::fixtures::document_with_named_set;
+    use crate::fixtures::{document_with_named_set, ip};
+
+    #[test]
+    fn hash_table_settles_after_its_last_change() {
+        let service = ServiceKey::Address { protocol: Protocol::Tcp, address: ip(100), port: 80 };
+        let start = Instant::now();
+        let mut report = NodeReport::default();
+        for (second, digest, expected) in [(0, 1, true), (4, 1, true), (5, 1, false), (9, 2, true)]
+        {
+            let now = start + Duration::from_secs(second);
+            report.replace_hashed(&Extent::All, [(service, digest)].into(), now);
+            assert_eq!(report.is_hash_table_settling(&service, now), expected, "{second}");
+        }
+        report.replace_hashed(&Extent::All, BTreeMap::new(), start);
+        assert!(report.hashed.is_empty() && report.hashed_at.is_empty());
+    }
 
     #[test]
     fn unclaimable_groups_make_a_node_ineligible_only_for_their_set() {

@@ -11,6 +11,7 @@ use lvsmesh_core::kernel_target::ServiceView;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::{Severity, SyncState};
+use lvsmesh_proto::internal::v1::HashedService;
 use lvsmesh_proto::v1;
 
 use super::causes::Evidence;
@@ -260,18 +261,19 @@ fn blocked_ca_rotation(state: &State, responses: &NodeResponses) -> Option<Probl
     (!names.is_empty()).then(|| Problem::note("lvsctl ca status", line))
 }
 
-/// Adds a problem for each service whose hash table differs between directors.
+/// Adds a problem for each service whose hash table differs between directors, unless one has just changed it.
 fn add_hash_table_problems(problems: &mut Vec<Problem>, state: &State, responses: &NodeResponses) {
-    let mut digests_by_service = BTreeMap::<&str, Vec<(&str, u64)>>::new();
+    let mut digests_by_service = BTreeMap::<&str, Vec<(&str, &HashedService)>>::new();
     for (id, response) in successful_responses(responses) {
         let Some(member) = state.member(id) else { continue };
         for hashed in &response.hashed {
             let digests = digests_by_service.entry(&hashed.service).or_default();
-            digests.push((&member.name, hashed.digest));
+            digests.push((&member.name, hashed));
         }
     }
     for (service, nodes) in digests_by_service {
-        if nodes.iter().any(|(_, digest)| *digest != nodes[0].1) {
+        let differs = nodes.iter().any(|(_, it)| it.digest != nodes[0].1.digest);
+        if differs && !nodes.iter().any(|(_, it)| it.is_settling) {
             let names = Vec::from_iter(nodes.iter().map(|(name, _)| *name)).join(", ");
             let line = format!(
                 "service {service}: the hash tables of {names} differ, so a failover would remap its connections"

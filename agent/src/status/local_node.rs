@@ -400,7 +400,8 @@ fn fill_kernel(snapshot: &Snapshot, response: &mut SelfResponse) {
     response.vips_attached = attached.map(ToString::to_string).collect();
     response.is_adding_addresses = !lease.partly_claimed.is_empty();
     for (service, &digest) in &report.hashed {
-        response.hashed.push(HashedService { service: service.to_string(), digest });
+        let is_settling = report.is_hash_table_settling(service, std::time::Instant::now());
+        response.hashed.push(HashedService { service: service.to_string(), digest, is_settling });
     }
     response.refused = report.refused.iter().map(ToString::to_string).collect();
 }

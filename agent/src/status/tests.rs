@@ -311,12 +311,12 @@ fn director_with_different_health_results_produces_warning() {
 }
 
 #[test]
-fn differing_hash_tables_produce_warning() {
+fn differing_hash_tables_produce_warning_once_they_have_settled() {
     let fleet = TestFleet::new();
     let mut responses = healthy_responses(&fleet);
     let hashed = |digest| {
         let service = "tcp 192.168.3.100:80".to_owned();
-        vec![lvsmesh_proto::internal::v1::HashedService { service, digest }]
+        vec![lvsmesh_proto::internal::v1::HashedService { service, digest, is_settling: false }]
     };
     edit_response(&mut responses, LVS_1, |response| response.hashed = hashed(1));
     assert_eq!(
@@ -333,6 +333,8 @@ fn differing_hash_tables_produce_warning() {
         warning.contains("tcp 192.168.3.100:80: the hash tables of lvs-1, lvs-2 differ"),
         "{warning}"
     );
+    edit_response(&mut responses, LVS_2, |response| response.hashed[0].is_settling = true);
+    assert_eq!(build_status(&fleet, &responses).warnings, [""; 0]);
 }
 
 #[test]
