@@ -8,6 +8,7 @@ mod leader_observation;
 mod node_monitor;
 mod operator_messages;
 mod outages;
+mod removed_components;
 
 use std::fmt;
 
@@ -393,6 +394,7 @@ impl Event {
                 format!("director {node} reaches the same real servers as the leader again")
             }
         };
+        let text = self.describe_removal().unwrap_or(text);
         // Text from health checks and operators may contain control characters.
         text.replace(char::is_control, " ")
     }

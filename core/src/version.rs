@@ -57,6 +57,8 @@ impl Feature {
         12,
         "`mh` tables that work with many drained servers, and with the largest pools",
     );
+    pub const REMOVAL_EVENTS: Self =
+        Self::new(12, "events that tell the removal of a failing component from its recovery");
 
     pub const ALL: &[Self] = &[
         Self::NARROW_FORWARDING,
@@ -74,6 +76,7 @@ impl Feature {
         Self::ENOUGH_SERVERS,
         Self::PERSISTENT_DRAIN,
         Self::CROWDED_HASH_TABLES,
+        Self::REMOVAL_EVENTS,
     ];
 
     /// # Panics

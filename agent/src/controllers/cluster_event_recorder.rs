@@ -121,10 +121,10 @@ async fn run_event_recorder(monitor: &EventMonitor) {
                 conflicts.map(|(group, reason)| (MonitoredComponent::Addresses(group), reason)),
             );
             failing.extend(script_failures.iter().filter_map(|(id, reason)| {
-                let target = format!("the scripts of {}", state.member(*id)?.name);
-                Some((MonitoredComponent::Target(target), reason.clone()?))
+                Some((MonitoredComponent::scripts_of(&state.member(*id)?.name), reason.clone()?))
             }));
-            record_facts(fleet, partners.debounce_changes(raw_now(), &failing, recorded)).await;
+            let facts = partners.debounce_changes(raw_now(), &failing, recorded);
+            record_facts(fleet, facts.into_iter().map(|it| it.or_removal(&state)).collect()).await;
         } else {
             (partners, script_failures) = Default::default();
         }
@@ -222,6 +222,7 @@ async fn with_reason(fleet: &FleetHandle, state: &State, mut fact: Fact) -> Fact
         | Fact::Regained { .. }
         | Fact::Fails { .. }
         | Fact::Works(_)
+        | Fact::Removed(_)
         | Fact::Sending { .. }
         | Fact::Sent { .. } => {}
     }

@@ -53,6 +53,7 @@ const fn fact_name(fact: &Fact) -> &'static str {
         Fact::Regained { .. } => "no-quorum",
         Fact::Fails { .. } => "component-failed",
         Fact::Works(_) => "component-back",
+        Fact::Removed(_) => "component-removed",
         Fact::Sending { .. } | Fact::Sent { .. } => "notification",
     }
 }

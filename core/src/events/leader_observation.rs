@@ -66,8 +66,10 @@ pub enum Fact {
         /// The error, in one line.
         why: String,
     },
-    /// The component has recovered or was removed from the document.
+    /// The component has recovered. Below cluster version 12, it may also have been removed.
     Works(MonitoredComponent),
+    /// The fleet no longer has the failing component.
+    Removed(MonitoredComponent),
     /// A notification is about to be sent. Records its event range, so that a new leader resends exactly the same
     /// message if this leader fails.
     Sending {

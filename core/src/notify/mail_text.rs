@@ -74,6 +74,10 @@ fn subject_items(
     let mut add_headline = |headline: String| _ = other_headlines.insert(headline);
     for event in events {
         let Event { node, pool, real_server, service, target, .. } = event;
+        if let Some(removal) = event.describe_removal() {
+            add_headline(removal);
+            continue;
+        }
         let server = [pool.as_str(), real_server, node];
         match event.kind {
             Kind::VipsMoved | Kind::VipsLost => _ = holders.insert(event.holder_set(), *event),
@@ -438,6 +442,17 @@ mod tests {
 
         Run `lvsctl status` for details.
         ");
+    }
+
+    #[test]
+    fn mail_about_a_removed_component_claims_no_recovery() {
+        let source = || crate::events::MonitoredComponent::Source("disc".into());
+        let mut state = fleet_with_two_services(2);
+        let failure = Fact::Fails { partner: source(), why: "refused".into() };
+        mail_after_commands(&mut state, vec![Command::Observed(vec![failure])]);
+        let removal = Command::Observed(vec![Fact::Removed(source())]);
+        let mail = mail_after_commands(&mut state, vec![removal]);
+        assert!(mail.starts_with("blue: discovery for pool disc was removed\n"), "{mail}");
     }
 
     #[test]

@@ -75,7 +75,7 @@ impl Events {
                 members.contains_key(node) && reported.ending.get(node) != Some(end_ms)
             }
             Fact::Fails { partner, .. } => !reported.failing.contains(partner),
-            Fact::Works(partner) => reported.failing.contains(partner),
+            Fact::Works(partner) | Fact::Removed(partner) => reported.failing.contains(partner),
             Fact::Regained { since_ms, .. } => reported.without_quorum != *since_ms,
             Fact::Sending { target, upto } => {
                 let progress = reported.delivery_progress.get(target);
@@ -185,6 +185,10 @@ impl Events {
             Fact::Works(partner) => {
                 self.reported.failing.remove(&partner);
                 partner.into_event(None)
+            }
+            Fact::Removed(partner) => {
+                self.reported.failing.remove(&partner);
+                partner.into_removal_event()
             }
             Fact::Regained { since_ms, span_ms } => {
                 self.reported.without_quorum = since_ms;

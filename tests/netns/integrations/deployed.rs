@@ -89,6 +89,23 @@ fn pool_is_discovered_from_etcd_that_requires_client_certificates() {
 }
 
 #[test]
+fn removed_webhook_and_discovery_source_are_not_reported_as_recovered() {
+    let fleet = Fleet::start();
+    let url = format!("http://{}:9093", CLIENT.1);
+    let source = format!("etcd: {{ prefix: /web/, endpoints: ['{url}'] }}");
+    fleet.apply(&Document {
+        extra_fleet_keys: format!(", notifications: {{ webhooks: [{{ url: '{url}/hook' }}] }}"),
+        pools_and_services: format!("pools: [{{ name: web, discovery: {{ {source} }} }}]\n"),
+        ..Document::vip_only()
+    });
+    wait_for_event(&fleet, "discovery for pool web is failing");
+    wait_for_event(&fleet, &format!("notifications to {url} are failing"));
+    fleet.apply(&Document::vip_only());
+    wait_for_event(&fleet, "discovery for pool web was removed");
+    wait_for_event(&fleet, &format!("notifications to {url} was removed"));
+}
+
+#[test]
 fn active_alerts_are_resent_after_alertmanager_restarts() {
     let mut fleet = Fleet::start();
     let (node, directory, address) =

@@ -1,6 +1,6 @@
 use super::*;
 use crate::command::Drain;
-use crate::events::{Fact, Kind};
+use crate::events::{Fact, Kind, MonitoredComponent};
 use crate::model::{SetName, Sorry};
 
 const A: NodeId = NodeId(1);
@@ -234,6 +234,35 @@ fn each_failover_set_has_its_own_holder_events_alert_and_history() {
     fleet.apply_command(apply_document_command(document(&[3]), None));
     let reported = fleet.state.events().reported_state();
     assert!(reported.set_holders.is_empty() && reported.unheld_sets.is_empty());
+}
+
+#[test]
+fn failing_component_that_is_gone_is_reported_as_removed_from_cluster_version_12() {
+    use MonitoredComponent::{Addresses, Path, Registry, Replica, Source, Target, Tracked};
+    let mut fleet = Fixture::new();
+    fleet.apply_command(Command::Finalize { level: 11 });
+    fleet.apply_command(apply_document_command(document(&[3]), None));
+    let end_failure = |fleet: &mut Fixture, partner: MonitoredComponent| {
+        let failure = Fact::Fails { partner: partner.clone(), why: "refused".into() };
+        fleet.apply_command(Command::Observed(vec![failure]));
+        let end = Fact::Works(partner).or_removal(&fleet.state);
+        let text = fleet.apply_and_collect_events(1, Command::Observed(vec![end])).concat();
+        assert!(fleet.state.events().reported_state().failing.is_empty());
+        text
+    };
+    assert!(end_failure(&mut fleet, Source("x".into())).ends_with("has recovered"));
+    fleet.apply_command(Command::Finalize { level: 12 });
+    for component in [Source, Registry, Target, Replica, Tracked, Path, Addresses] {
+        let text = end_failure(&mut fleet, component("x".into()));
+        assert!(text.ends_with(" was removed"), "{text}");
+    }
+    let listed_pool = Source("web".into());
+    assert_eq!(end_failure(&mut fleet, listed_pool), "discovery for pool web was removed");
+    let scripts = MonitoredComponent::scripts_of("a");
+    for present in [scripts, Tracked("a".into()), Path("web".into()), Addresses("web".into())] {
+        let text = end_failure(&mut fleet, present);
+        assert!(!text.is_empty() && !text.contains("removed"), "{text}");
+    }
 }
 
 #[test]

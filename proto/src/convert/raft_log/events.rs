@@ -94,6 +94,7 @@ impl From<&Fact> for internal::Fact {
                 Wire::Fails(internal::MonitoredComponent { why, ..(&partner).into() })
             }
             Fact::Works(partner) => Wire::Works((&partner).into()),
+            Fact::Removed(partner) => Wire::Removed((&partner).into()),
             Fact::Agrees(node) => Wire::Agrees(node.0),
             Fact::Repaired { node, run, count, last } => {
                 Wire::Repaired(internal::Repaired { node: node.0, run, count, last })
@@ -139,6 +140,7 @@ impl TryFrom<internal::Fact> for Fact {
             }
             Wire::Fails(wire) => Self::Fails { why: wire.why.clone(), partner: wire.try_into()? },
             Wire::Works(wire) => Self::Works(wire.try_into()?),
+            Wire::Removed(wire) => Self::Removed(wire.try_into()?),
             Wire::Agrees(node) => Self::Agrees(NodeId(node)),
             Wire::Repaired(internal::Repaired { node, run, count, last }) => {
                 Self::Repaired { node: NodeId(node), run, count, last }
@@ -285,6 +287,7 @@ mod tests {
             Fact::HoldsSet { set: db.clone(), node: NodeId(2), why: "drained".into() },
             Fact::SetUnheld { set: db.clone(), why: "no carrier".into() },
             Fact::TrialServed { group: "web".into(), by: "lvs-2".into() },
+            Fact::Removed(MonitoredComponent::Source("web".into())),
         ] {
             assert_eq!(Fact::try_from(internal::Fact::from(&fact)).unwrap(), fact);
         }
