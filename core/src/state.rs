@@ -438,7 +438,9 @@ impl State {
             }
             // A real server that was never probed does not count as previously failing.
             let was_failing = previous.is_some_and(|previous| previous != Unhealthy::Unprobed);
-            if was_failing != fault.is_some() {
+            let is_removed =
+                self.rules().ignores_removed_servers && self.removal(&key.0, key.1).is_some();
+            if was_failing != fault.is_some() && !is_removed {
                 let kind = if was_failing { Kind::RealServerUp } else { Kind::RealServerDown };
                 self.events.emit(server_event(kind, key, fault.map(|fault| fault.to_string())));
             }
@@ -583,15 +585,20 @@ impl State {
         self.pools_below_quorum = below_quorum;
     }
 
-    /// Returns a pool's total weight after health checks, drains, overrides and node removals.
+    /// Returns the total weight that a pool can use, after health checks, drains, overrides and node removals.
     fn available_weight(&self, pool: &Pool) -> u64 {
-        let is_up = |real: &&RealServer| !self.has_left(real.address) && self.is_up(pool, real);
         let is_listed = |real: &&RealServer| self.removal(&pool.name, real.socket_addr()).is_none();
-        let available = self.real_servers(pool).iter().filter(is_up).filter(is_listed);
-        let reweighted =
-            available.map(|listed| self.dynamic_weights.with_dynamic_weight(&pool.name, listed));
-        reweighted
-            .map(|real_server| u64::from(self.weight_after_overrides(&real_server, None)))
+        let is_usable =
+            |real: &&RealServer| self.is_up(pool, real) || self.is_in_reserve(pool, real);
+        self.total_weight(pool, self.real_servers(pool).iter().filter(is_usable).filter(is_listed))
+    }
+
+    /// Returns the total weight of these real servers of `pool`, after drains, overrides and node removals.
+    fn total_weight<'a>(&self, pool: &Pool, servers: impl Iterator<Item = &'a RealServer>) -> u64 {
+        servers
+            .filter(|server| !self.has_left(server.address))
+            .map(|listed| self.dynamic_weights.with_dynamic_weight(&pool.name, listed))
+            .map(|server| u64::from(self.weight_after_overrides(&server, None)))
             .sum()
     }
 

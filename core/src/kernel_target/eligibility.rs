@@ -69,6 +69,14 @@ impl Assessment<'_> {
         up && obstacle.is_none()
     }
 
+    /// Takes the real server out of the IPVS table, until the document is changed.
+    pub(super) fn exclude(&mut self, reason: String) {
+        self.serving = false;
+        self.is_intentional = false;
+        self.inputs.obstacle = Some(Remedy::EditDocument.into_obstacle(reason.clone()));
+        self.reason = Some(reason);
+    }
+
     /// Lets the real server serve if it only waits for its first health check. Returns whether it did.
     fn stop_waiting(&mut self) -> bool {
         let was_waiting =
@@ -227,7 +235,7 @@ pub(super) fn assess_real_servers<'a>(
         });
     }
 
-    if healthy_count == 0 && pool.new_servers == NewServers::Auto {
+    if pool.new_servers == NewServers::Auto && !can_new_servers_wait(state, pool, &assessments) {
         failed.retain(|index| !assessments[*index].stop_waiting());
         let is_healthy = |it: &&Assessment<'_>| it.serving && it.real_server.weight > 0;
         healthy_count = assessments.iter().filter(is_healthy).map(|_| 1).sum();
@@ -260,6 +268,15 @@ pub(super) fn assess_real_servers<'a>(
         assessment.serving &= !assessment.inputs.drain.is_some_and(|(_, drain)| is_removed(drain));
     }
     assessments
+}
+
+/// Whether the real servers that serve are enough for `pool`.
+fn can_new_servers_wait(state: &State, pool: &Pool, assessments: &[Assessment<'_>]) -> bool {
+    let serving = assessments.iter().filter(|it| it.serving);
+    let ready_weight: u64 = serving.map(|it| u64::from(it.real_server.weight)).sum();
+    let needed_weight =
+        if state.allows(Feature::ENOUGH_SERVERS) { state.required_weight(pool) } else { 1 };
+    ready_weight >= needed_weight
 }
 
 /// Whether only hashing keeps the service's connections through a failover. A drained real server then stays in the

@@ -39,7 +39,7 @@ use crate::command::{
 use crate::kernel_diff::*;
 use crate::kernel_target::{Holdings, preferred_directors_in};
 use crate::model::*;
-use crate::state::State;
+use crate::state::{Parts, State};
 
 const LVS_1: NodeId = NodeId(1);
 const LVS_2: NodeId = NodeId(2);
@@ -130,6 +130,10 @@ impl TestFleet {
         fleet.report_readiness(LVS_2, None);
         fleet.report_readiness(WEB_1, None);
         fleet
+    }
+
+    fn set_cluster_version(&mut self, version: u32) {
+        self.state = State::from_parts(Parts { version, ..self.state.parts() }).unwrap();
     }
 
     fn run_command(&mut self, command: Command) {

@@ -60,7 +60,7 @@ pub enum NewServers {
     Up,
     /// The real server gets traffic once its health checks have passed.
     Down,
-    /// Like `Down` while another real server of the pool is ready, and otherwise like `Up`.
+    /// Like `Down` while the ready real servers are enough for the pool, and otherwise like `Up`.
     Auto,
 }
 

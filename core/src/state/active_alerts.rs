@@ -78,6 +78,11 @@ impl State {
             alerts.extend(is_below_quorum.then(|| pool_event(Kind::PoolShort)));
             for address in self.real_servers(pool).iter().map(crate::model::RealServer::socket_addr)
             {
+                if self.rules().ignores_removed_servers
+                    && self.removal(&pool.name, address).is_some()
+                {
+                    continue;
+                }
                 let fault =
                     self.fault(&pool.name, address).filter(|it| **it != Unhealthy::Unprobed);
                 alerts.extend(fault.map(|fault_reason| Event {

@@ -76,8 +76,8 @@ impl State {
         }
     }
 
-    /// Returns to the fallback if an operator's removal has left too few members for `strict`.
-    pub(super) fn adapt_policy_to_removal(&mut self) {
+    /// Returns to the fallback if too few members are left for `strict`.
+    pub(super) fn adapt_policy_to_members(&mut self) {
         self.adaptive_policy.is_committed &= is_redundant(self.members());
     }
 

@@ -37,6 +37,9 @@ impl State {
             (self.rules().records_events, AffectedPools::for_command(&command));
         let revision = self.revision();
         let outcome = self.execute_command(command, unix_ms);
+        if self.rules().adapts_to_all_members {
+            self.adapt_policy_to_members();
+        }
         if self.revision() != revision {
             self.routes.retain_routed_groups(self.history.document());
         }

@@ -35,10 +35,7 @@ impl State {
             let (kept, mut added): (Vec<&RealServer>, Vec<&RealServer>) =
                 servers.iter().partition(is_kept);
             if pool.new_servers == NewServers::Auto {
-                let is_ready = |server: &&RealServer| {
-                    self.is_up(pool, server) && self.weight_after_overrides(server, None) > 0
-                };
-                if !kept.iter().any(is_ready) {
+                if !self.can_new_servers_wait(pool, &kept) {
                     continue;
                 }
                 added.retain(|it| pool.checks.iter().any(|check| check.is_for(it.socket_addr())));
@@ -58,6 +55,24 @@ impl State {
             }
         }
         UnprobedServers(new)
+    }
+
+    /// Whether the `kept` real servers are enough for `pool`.
+    fn can_new_servers_wait(&self, pool: &Pool, kept: &[&RealServer]) -> bool {
+        let mut up = kept.iter().copied().filter(|server| self.is_up(pool, server));
+        if self.rules().waits_only_with_quorum {
+            self.total_weight(pool, up) >= self.required_weight(pool)
+        } else {
+            up.any(|server| self.weight_after_overrides(server, None) > 0)
+        }
+    }
+
+    /// Whether a real server waits for its first result, but gets clients if the pool lacks its quorum without it.
+    pub(super) fn is_in_reserve(&self, pool: &Pool, server: &RealServer) -> bool {
+        pool.new_servers == NewServers::Auto
+            && self.rules().waits_only_with_quorum
+            && self.health_fault(&pool.name, server.socket_addr()) == Some(&Unhealthy::Unprobed)
+            && self.drains_and_overrides.is_up(server, true)
     }
 
     /// Whether `server` is one of the healthy `current` servers of `pool`, whose port changes to or from 0.

@@ -109,7 +109,7 @@ impl State {
             return Err(Rejection::LastVoter { name });
         }
         self.remove_member(member.id);
-        self.adapt_policy_to_removal();
+        self.adapt_policy_to_members();
         self.routes.drains.remove(&name);
         if vacates {
             self.vacate_addresses(&member);

@@ -1,9 +1,10 @@
-//! How log entries are applied at the cluster versions below 10.
+//! How log entries are applied at each cluster version.
 //!
 //! Stored logs still have such entries, and nodes have their snapshots at different indexes. Every node must therefore
 //! get the result that the entry had when it was written. `tests/upgrade/logs` records those results.
 //!
-//! Add no rule: a change of behaviour travels in the entry instead (ADR 0020).
+//! Add a rule only for what is derived from many kinds of entry. Any other change of behaviour travels in its entry
+//! (ADR 0020).
 
 use super::State;
 
@@ -13,7 +14,7 @@ pub const FIRST_VERSION: u32 = 2;
 /// The cluster version that has no `Finalize` entry. The first delta, audit record or observation raises a fleet to it.
 pub const IMPLIED_VERSION: u32 = 3;
 
-/// The rules in force at one cluster version. All of them hold from version 10 on.
+/// The rules in force at one cluster version. All of them hold at the newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
     /// Entries have events.
@@ -38,6 +39,12 @@ pub struct Rules {
     pub(super) ignores_idle_holder: bool,
     /// A real server that leaves its registry's maintenance mode gets a slow start.
     pub(super) starts_slowly_after_maintenance: bool,
+    /// Under `new_servers: auto`, real servers wait only while the ready ones have the pool's quorum.
+    pub(super) waits_only_with_quorum: bool,
+    /// The health of a removed real server has no events.
+    pub(super) ignores_removed_servers: bool,
+    /// `no_quorum: adaptive` returns to the fallback after any entry that leaves too few members, such as a rejoin.
+    pub(super) adapts_to_all_members: bool,
 
     /// Snapshots store earlier revisions as deltas. A reader infers the cluster version from that.
     pub stores_deltas: bool,
@@ -66,6 +73,9 @@ impl Rules {
             reports_operator_actions: version >= 9,
             ignores_idle_holder: version >= 10,
             starts_slowly_after_maintenance: version >= 10,
+            waits_only_with_quorum: version >= 12,
+            ignores_removed_servers: version >= 12,
+            adapts_to_all_members: version >= 12,
             stores_deltas: version >= 3,
             reports_item_readiness: version >= 4,
             probes_links: version >= 4,

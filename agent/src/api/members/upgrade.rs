@@ -30,7 +30,7 @@ pub(crate) async fn upgrade_status(fleet: &FleetHandle, has_tls: bool) -> v1::Ge
             Err(error) => v1::NodeVersion { name, error: error.to_string(), ..Default::default() },
         }
     };
-    let pending = Feature::ALL.into_iter().filter(|feature| !state.allows(*feature));
+    let pending = Feature::ALL.iter().copied().filter(|feature| !state.allows(*feature));
     v1::GetUpgradeResponse {
         cluster_version: state.cluster_version(),
         latest: LEVEL,

@@ -76,6 +76,23 @@ fn only_a_removal_that_leaves_too_few_members_returns_to_the_fallback() {
 }
 
 #[test]
+fn sole_director_returns_to_the_fallback_when_the_other_rejoins_as_a_real_server() {
+    let mut fleet = settled("ddr", NoQuorum::Adaptive);
+    fleet.commit(Command::Admit(candidate(2, 'r')));
+    assert_eq!(policies(&fleet), FALLBACK);
+}
+
+#[test]
+fn sole_director_that_was_left_under_strict_returns_to_the_fallback_at_cluster_version_12() {
+    let mut fleet = settled("ddr", NoQuorum::Adaptive);
+    fleet.state = State::from_parts(Parts { version: 11, ..fleet.state.parts() }).unwrap();
+    fleet.commit(Command::Admit(candidate(2, 'r')));
+    assert_eq!(policies(&fleet), STRICT);
+    fleet.commit(Command::Finalize { level: 12 });
+    assert_eq!(policies(&fleet), FALLBACK);
+}
+
+#[test]
 fn confirmation_does_not_outlast_another_policy() {
     let mut fleet = settled("ddr", NoQuorum::Adaptive);
     let since = fleet.state.adaptive_policy().rollout.unwrap().since;
