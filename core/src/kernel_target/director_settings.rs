@@ -202,6 +202,10 @@ fn settings_from_document(document: &Document, roles: &GroupRoles) -> DirectorSe
     for name in sloppy {
         sysctls.entry(name).or_insert(1);
     }
+    // If the server sends first after a failover, the router's "fragmentation needed" finds no entry yet.
+    if !sloppy.is_empty() && sysctls.get("sloppy_tcp") == Some(&1) {
+        sysctls.entry("schedule_icmp").or_insert(1);
+    }
     // The kernel would give a client that reuses a closed port the real server of its old entry. After a drain or a
     // failure, that is not where the next director's hash sends it. With conntrack, rescheduling would drop the SYN.
     let has_conntrack =

@@ -4,10 +4,20 @@
 //! (`ip_vs_mh_populate`). The last round ends when the table is full. If a round is long, the real servers at its end
 //! get too few slots or none.
 
+use std::cmp::Reverse;
+
 use crate::model::{Connections, PoolIndex, Scheduler, Service};
 use crate::state::State;
 
-const SLOTS: u64 = 4093;
+/// The most real servers that the kernel accepts, which is one for each slot. With more, it silently keeps its last
+/// table (`ip_vs_mh_reassign`).
+pub(super) const MAX_SERVERS: usize = 4093;
+
+const SLOTS: u64 = MAX_SERVERS as u64;
+
+/// For a client whose server has weight 0, the kernel tries one further hash for each slot (`ip_vs_mh_get_fallback`).
+/// These miss all of N slots with a probability of e^-N.
+const MIN_REACHABLE_SLOTS: u64 = 30;
 
 /// The kernel keeps six bits of a weight.
 const MAX_TURNS: u64 = 63;
@@ -46,6 +56,30 @@ pub(super) fn fit_to_table(weights: &[u32]) -> Option<Vec<u32>> {
     fitted
 }
 
+/// Returns `None` if the kernel's fallback finds the `weighted` real servers among those of weight 0, which hash with
+/// the `resting` weights. Otherwise those must hash with 1, and the `weighted` be multiplied by the returned factor.
+pub(super) fn factor_for_fallback(weighted: &[u32], resting: &[u32]) -> Option<u32> {
+    let highest = *weighted.iter().max()?;
+    if resting.is_empty() || reachable_slots(weighted, resting) >= MIN_REACHABLE_SLOTS {
+        return None;
+    }
+    let resting = vec![1; resting.len()];
+    let slots_with = |factor: u32| {
+        let weighted: Vec<u32> = weighted.iter().map(|weight| weight * factor).collect();
+        reachable_slots(&weighted, &resting).min(MIN_REACHABLE_SLOTS)
+    };
+    let useful = (2..).take_while(|it| u64::from(*it) * u64::from(highest) <= MAX_TURNS);
+    std::iter::once(1).chain(useful).min_by_key(|factor| Reverse(slots_with(*factor)))
+}
+
+/// Returns how many slots the `weighted` real servers get at least, in whichever order the kernel has the servers.
+fn reachable_slots(weighted: &[u32], resting: &[u32]) -> u64 {
+    let turns: Vec<u64> = kernel_turns(&[weighted, resting].concat()).collect();
+    let weighted_turns: u64 = turns[..weighted.len()].iter().sum();
+    let round: u64 = turns.iter().sum();
+    SLOTS / round * weighted_turns + (SLOTS % round).saturating_sub(round - weighted_turns)
+}
+
 /// Returns the turns that the kernel derives from weights (`ip_vs_mh_permutate`).
 fn kernel_turns(weights: &[u32]) -> impl Iterator<Item = u64> {
     let unit = weights.iter().copied().fold(0, gcd).max(1);
@@ -72,24 +106,28 @@ fn apportion(weights: &[u32], mut total: u64, mut round: u64) -> Vec<u32> {
     turns
 }
 
-/// Returns a warning for each pool that has grown too large for the default scheduler of its services.
+/// Returns a warning for each pool that has grown too large for `mh`.
 #[must_use]
 pub fn outgrown_hash_warnings(state: &State) -> Vec<String> {
     let document = state.document();
-    if document.fleet.ipvs.connections != Connections::Auto {
-        return Vec::new();
-    }
     let pools = PoolIndex::new(document);
     let hashed = document.services.iter().filter(|it| it.scheduler == Scheduler::Mh);
     let warning = |service: &Service| {
-        let (name, count) = (&service.name, state.real_servers(pools.get(&service.pool)?).len());
-        (count > Service::MAX_HASHED_SERVERS && document.routed_group(service).is_none()).then(|| {
-            format!(
-                "pools/{}: {count} real servers are more than `mh` balances evenly; set `fleet.ipvs.sync`, and run \
-                 `lvsctl service set {name} scheduler=wlc`",
-                service.pool
-            )
-        })
+        let count = state.real_servers(pools.get(&service.pool)?).len();
+        let is_default = document.fleet.ipvs.connections == Connections::Auto
+            && document.routed_group(service).is_none();
+        let limit = if count > MAX_SERVERS {
+            format!("the {MAX_SERVERS} that `mh` can use")
+        } else if count > Service::MAX_HASHED_SERVERS && is_default {
+            "`mh` balances evenly".to_owned()
+        } else {
+            return None;
+        };
+        Some(format!(
+            "pools/{}: {count} real servers are more than {limit}; set `fleet.ipvs.sync`, and run \
+             `lvsctl service set {} scheduler=wlc`",
+            service.pool, service.name
+        ))
     };
     hashed.filter_map(warning).collect()
 }
@@ -100,8 +138,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the largest difference between a real server's slots and its share by weight, in per cent.
-    fn worst_error(weights: &[u32], written: &[u32]) -> u64 {
+    /// Fills the table as the kernel does, and returns how many slots each real server has.
+    fn count_slots(written: &[u32]) -> Vec<u64> {
         let turns: Vec<u64> = kernel_turns(written).collect();
         let (mut slots, mut free) = (vec![0; turns.len()], SLOTS);
         for index in (0..turns.len()).cycle() {
@@ -111,6 +149,12 @@ mod tests {
                 break;
             }
         }
+        slots
+    }
+
+    /// Returns the largest difference between a real server's slots and its share by weight, in per cent.
+    fn worst_error(weights: &[u32], written: &[u32]) -> u64 {
+        let slots = count_slots(written);
         let total: u64 = weights.iter().copied().map(u64::from).sum();
         let error = |(slots, weight): (&u64, &u32)| {
             let wanted = u64::from(*weight) * SLOTS;
@@ -136,7 +180,30 @@ mod tests {
         assert!(worst_error(&starting, &fit_to_table(&starting).unwrap()) <= 25);
     }
 
+    #[test]
+    fn few_drained_servers_keep_their_hashing_weights() {
+        assert_eq!(factor_for_fallback(&[1], &[100, 100]), None);
+        assert_eq!(factor_for_fallback(&[1], &[1; 90]), None);
+        assert_eq!(factor_for_fallback(&[], &[100; 90]), None);
+        assert_eq!(factor_for_fallback(&[1], &[100; 50]), Some(1));
+    }
+
     proptest! {
+        #[test]
+        fn fallback_finds_a_weighted_server_behind_any_resting_ones(
+            weighted in prop::collection::vec(1..=300_u32, 1..6),
+            resting in prop::collection::vec(1..=1000_u32, 1..4000),
+        ) {
+            let written: Vec<u32> = match factor_for_fallback(&weighted, &resting) {
+                Some(factor) => {
+                    resting.iter().map(|_| 1).chain(weighted.iter().map(|it| it * factor)).collect()
+                }
+                None => [&resting[..], &weighted].concat(),
+            };
+            let reachable: u64 = count_slots(&written)[resting.len()..].iter().sum();
+            prop_assert!(reachable >= MIN_REACHABLE_SLOTS, "{reachable} slots");
+        }
+
         #[test]
         fn shares_are_within_15_per_cent(weights in prop::collection::vec(10..=40_u32, 1..200)) {
             let written = fit_to_table(&weights).unwrap_or_else(|| weights.clone());

@@ -105,10 +105,10 @@ fn plan_destinations<'a>(
 ) -> (BTreeMap<SocketAddr, Destination>, BTreeMap<SocketAddr, u32>) {
     let (mut destinations, mut resting) = (BTreeMap::new(), BTreeMap::new());
     let tiers = sorry_pools::assess_tiers(lookup, service, pool, vip);
+    let scalers = WeightScaler::for_tiers(lookup.state, service, &tiers);
     let (active_tiers, inactive_tiers): (Vec<_>, Vec<_>) =
-        tiers.into_iter().partition(|tier| tier.is_active);
-    for tier in active_tiers.into_iter().chain(inactive_tiers) {
-        let weights = WeightScaler::new(lookup.state, service, &tier);
+        tiers.iter().zip(scalers).partition(|(tier, _)| tier.is_active);
+    for (tier, weights) in active_tiers.into_iter().chain(inactive_tiers) {
         // Port 0 and the service's port are one destination, which an entry with weight 0 must not shadow.
         let serving = tier.assessments.iter().filter(|assessment| assessment.serving);
         let (weighted, idle): (Vec<_>, Vec<_>) = serving.partition(|it| it.real_server.weight > 0);
@@ -118,7 +118,7 @@ fn plan_destinations<'a>(
             // If a real server is in several pools, the active pool's settings apply.
             destinations.entry(address).or_insert_with(|| {
                 if real_server.weight == 0 && service.scheduler == Scheduler::Mh {
-                    resting.insert(address, weights.hashing_weight(assessment));
+                    resting.insert(address, weights.resting_weight(assessment));
                 }
                 ipvs_destination(service, real_server, weights.ipvs_weight(real_server))
             });

@@ -3,11 +3,13 @@
 use std::net::IpAddr;
 
 use super::eligibility::{self, Assessment};
+use super::hash_weights::MAX_SERVERS;
 use super::lookup_cache::LookupCache;
 use super::suspects::withhold_suspects;
 use crate::command::FULL_WEIGHT_TENTHS;
 use crate::model::{Pool, Scheduler, Service};
 use crate::state::State;
+use crate::version::Feature;
 
 /// The state of a service's primary pool or one of its sorry pools, for one VIP.
 #[derive(Debug)]
@@ -65,7 +67,21 @@ pub(super) fn assess_tiers<'a>(
             tier.deactivate(keep_connections, drains);
         }
     }
+    if service.scheduler == Scheduler::Mh && lookup.state.allows(Feature::CROWDED_HASH_TABLES) {
+        exclude_beyond_hash_table(&mut tiers);
+    }
     tiers
+}
+
+/// Leaves out the real servers for which `mh` has no room, those of weight 0 first.
+fn exclude_beyond_hash_table(tiers: &mut [Tier<'_>]) {
+    let in_table = tiers.iter_mut().flat_map(|tier| &mut tier.assessments).filter(|it| it.serving);
+    let mut in_table: Vec<&mut Assessment<'_>> = in_table.collect();
+    if in_table.len() > MAX_SERVERS {
+        in_table.sort_by_key(|assessment| assessment.real_server.weight == 0);
+        let reason = format!("the scheduler `mh` has room for only {MAX_SERVERS} real servers");
+        in_table[MAX_SERVERS..].iter_mut().for_each(|it| it.exclude(reason.clone()));
+    }
 }
 
 impl<'a> Tier<'a> {

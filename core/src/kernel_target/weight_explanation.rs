@@ -85,6 +85,7 @@ pub fn explain_weights(state: &State, service: &str) -> Option<Vec<PoolExplanati
         Vec::new();
     for address in service.served(vip) {
         let tiers = sorry_pools::assess_tiers(&mut lookup, service, pool, address);
+        let scalers = WeightScaler::for_tiers(state, service, &tiers);
         let active_index = tiers.iter().position(|tier| tier.is_active).unwrap_or_default();
         for (position, tier) in tiers.iter().enumerate() {
             let reason = match position.cmp(&active_index) {
@@ -105,9 +106,9 @@ pub fn explain_weights(state: &State, service: &str) -> Option<Vec<PoolExplanati
             if tier.is_active && !pool_explanation.serves {
                 (pool_explanation.serves, pool_explanation.reason) = (true, reason.clone());
             }
-            let weights = WeightScaler::new(state, service, tier);
+            let weights = &scalers[position];
             for assessment in &tier.assessments {
-                let explanation = explain_real_server(state, tier, &weights, &reason, assessment);
+                let explanation = explain_real_server(state, tier, weights, &reason, assessment);
                 // A real server that is excluded for one address is reported as excluded.
                 let should_replace =
                     by_address.get(&explanation.address).is_none_or(|by_address| {

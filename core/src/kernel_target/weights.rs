@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use super::eligibility::Assessment;
-use super::hash_weights::fit_to_table;
+use super::hash_weights::{factor_for_fallback, fit_to_table};
 use super::sorry_pools::Tier;
 use crate::command::FULL_WEIGHT_TENTHS;
 use crate::model::{Pool, RealServer, Scheduler, Service};
@@ -23,10 +23,32 @@ pub(super) struct WeightScaler<'a> {
     max_listed_weight: u32,
     /// The weights that replace the scaled ones, if `mh` could not honour those.
     fitted: BTreeMap<SocketAddr, u32>,
+    /// Set if the real servers of weight 0 would crowd the others out of `mh`'s table: see [`factor_for_fallback`].
+    fallback_factor: Option<u32>,
 }
 
 impl<'a> WeightScaler<'a> {
-    pub(super) fn new(state: &'a State, service: &Service, tier: &Tier<'a>) -> Self {
+    /// Returns a scaler for each of the `tiers`, which share one IPVS service.
+    pub(super) fn for_tiers(state: &'a State, service: &Service, tiers: &[Tier<'a>]) -> Vec<Self> {
+        let mut scalers: Vec<Self> = tiers.iter().map(|it| Self::new(state, service, it)).collect();
+        if service.scheduler != Scheduler::Mh || !state.allows(Feature::CROWDED_HASH_TABLES) {
+            return scalers;
+        }
+        let (mut weighted, mut resting) = (Vec::new(), Vec::new());
+        for (tier, scaler) in tiers.iter().zip(&scalers) {
+            for assessment in tier.assessments.iter().filter(|it| it.serving) {
+                match scaler.ipvs_weight(&assessment.real_server) {
+                    0 => resting.push(scaler.resting_weight(assessment)),
+                    weight => weighted.push(weight),
+                }
+            }
+        }
+        let factor = factor_for_fallback(&weighted, &resting);
+        scalers.iter_mut().for_each(|scaler| scaler.fallback_factor = factor);
+        scalers
+    }
+
+    fn new(state: &'a State, service: &Service, tier: &Tier<'a>) -> Self {
         let (pool, listed_weights) =
             (tier.pool, || tier.assessments.iter().map(|it| it.inputs.listed_weight));
         let has_slow_start_in_progress = || {
@@ -53,8 +75,14 @@ impl<'a> WeightScaler<'a> {
             (1, 1)
         };
         let max_listed_weight = listed_weights().max().unwrap_or(0);
-        let mut scaler =
-            Self { state, pool, scale_ratio, max_listed_weight, fitted: BTreeMap::new() };
+        let mut scaler = Self {
+            state,
+            pool,
+            scale_ratio,
+            max_listed_weight,
+            fitted: BTreeMap::new(),
+            fallback_factor: None,
+        };
         // Directors of the previous release must have the same table.
         if service.scheduler == Scheduler::Mh && state.allows(Feature::KEPT_CONNECTIONS) {
             let in_table = || tier.assessments.iter().filter(|it| it.serving);
@@ -71,15 +99,21 @@ impl<'a> WeightScaler<'a> {
         if real_server.weight == 0 {
             return 0;
         }
-        self.fitted.get(&address).copied().unwrap_or_else(|| {
+        let weight = self.fitted.get(&address).copied().unwrap_or_else(|| {
             let share = self.state.slow_start_tenths(&self.pool.name, address);
             self.scale_weight(real_server.weight, share.unwrap_or(FULL_WEIGHT_TENTHS))
-        })
+        });
+        weight * self.fallback_factor.unwrap_or(1)
+    }
+
+    /// Returns the weight that `mh` hashes with for a real server of weight 0.
+    pub(super) fn resting_weight(&self, assessment: &Assessment<'_>) -> u32 {
+        if self.fallback_factor.is_some() { 1 } else { self.hashing_weight(assessment) }
     }
 
     /// Returns the weight that `mh` hashes with, which is never 0. For a real server of weight 0 this is its weight
     /// before the drain, so that no other client moves. If its listed weight is 0, uses the pool's highest weight.
-    pub(super) fn hashing_weight(&self, assessment: &Assessment<'_>) -> u32 {
+    fn hashing_weight(&self, assessment: &Assessment<'_>) -> u32 {
         let Assessment { real_server, suspicion, inputs, .. } = assessment;
         let weight = self.ipvs_weight(suspicion.as_ref().map_or(real_server, |it| &it.unsuspected));
         if weight > 0 {

@@ -53,6 +53,19 @@ fn sloppy_tcp_is_set_only_while_a_tcp_service_hashes() {
 }
 
 #[test]
+fn icmp_errors_are_scheduled_wherever_mid_stream_packets_are() {
+    let schedule_icmp = |change: fn(&mut Ipvs)| {
+        let mut document = hashed_document();
+        change(&mut document.fleet.ipvs);
+        sysctl(&plan(document, LVS_1, &Holdings::default()), "schedule_icmp")
+    };
+    assert_eq!(schedule_icmp(|_| {}), Some(Want::Exactly(1)));
+    assert_eq!(schedule_icmp(|it| it.connections = Connections::Keep), Some(Want::Exactly(1)));
+    assert_eq!(schedule_icmp(|it| it.connections = Connections::Drop), None);
+    assert_eq!(schedule_icmp(|it| _ = it.sysctls.values.insert("sloppy_tcp", 0)), None);
+}
+
+#[test]
 fn reused_ports_are_rescheduled_if_only_the_hash_keeps_connections() {
     let mode = |change: fn(&mut Document)| {
         let mut document = hashed_document();
@@ -186,4 +199,37 @@ fn pool_that_outgrows_mh_is_named() {
     let warnings = |count| outgrown_hash_warnings(&TestFleet::new(large_pool(count, |_| 1)).state);
     assert_eq!(warnings(400), [""; 0]);
     assert!(warnings(401)[0].starts_with("pools/web: 401 real servers"));
+    assert!(warnings(4094)[0].contains("more than the 4093 that `mh` can use"));
+}
+
+#[test]
+fn mh_gets_no_more_servers_than_the_kernel_accepts_and_those_with_a_weight_first() {
+    let mut fleet = TestFleet::new(large_pool(4100, |it| u32::from(it > 10)));
+    let written = weights(&plan_node(&fleet.state, LVS_1, true));
+    assert_eq!((written.len(), written.iter().sum::<u32>()), (4093, 4090));
+
+    fleet.set_cluster_version(11);
+    assert_eq!(weights(&plan_node(&fleet.state, LVS_1, true)).len(), 4100);
+}
+
+#[test]
+fn failed_servers_leave_their_slots_to_a_lighter_sorry_server() {
+    let servers: Vec<RealServer> = (110..160).map(|host| real_server_at(host, 100)).collect();
+    let sorry = Some(Sorry { pool: Some("sorry".into()), quorum: 1, hysteresis: 0 });
+    let pools = vec![
+        Pool { sorry, on_failure: OnFailure::Drain, ..pool("web", &servers) },
+        pool("sorry", &[real_server_at(29, 1)]),
+    ];
+    let mut fleet = TestFleet::new(Document { pools, ..hashed_document() });
+    let resting = |fleet: &TestFleet| -> BTreeSet<u32> {
+        let table = plan_node(&fleet.state, LVS_1, true).table;
+        table.values().flat_map(|it| it.resting.values()).copied().collect()
+    };
+    (110..159).for_each(|host| fleet.report_health(host, Some("refused")));
+    assert_eq!(resting(&fleet), [100].into(), "the last server has enough slots");
+    fleet.report_health(159, Some("refused"));
+    assert_eq!(resting(&fleet), [1].into());
+
+    fleet.set_cluster_version(11);
+    assert_eq!(resting(&fleet), [100].into(), "as on the directors of that release");
 }
