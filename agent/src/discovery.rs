@@ -63,7 +63,7 @@ use http::Http;
 use kubernetes::Kubernetes;
 use nacos::Nacos;
 use push_source::Push;
-use real_server_connections::ConnectionTracker;
+use real_server_connections::{ConnectionTracker, IpvsTracker};
 use source::Source;
 
 /// Delay after a failed proposal. The source is then queried again, because its result may have changed.
@@ -102,7 +102,7 @@ pub(crate) async fn run(
         push_queues,
         passing: fleet.serving.passing.clone(),
         checks,
-        connection_tracker: fleet.clone(),
+        connection_tracker: IpvsTracker::new(fleet.clone()),
     };
     let (fleet, context) = (&fleet, &context);
     let discover = |serving: ServedState, state: watch::Receiver<Applied>| async move {

@@ -20,6 +20,7 @@ mod explain;
 mod forwarding_setup;
 pub mod found_services;
 mod full_plan;
+pub mod half_closed;
 mod hash_weights;
 mod holder_preference;
 mod holdings;

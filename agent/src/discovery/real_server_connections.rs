@@ -6,14 +6,16 @@ use std::net::SocketAddr;
 
 use futures_util::future::join_all;
 use lvsmesh_core::command::{Announcement, Route};
-use lvsmesh_core::kernel_diff::ServiceKey;
+use lvsmesh_core::kernel_diff::{Counters, ServiceKey};
+use lvsmesh_core::kernel_target::half_closed::HalfClosedWatch;
 use lvsmesh_core::kernel_target::service_keys;
 use lvsmesh_core::model::{Document, NodeId, PoolIndex, Protocol, Service, SetName};
 use lvsmesh_core::routed_vips::directors;
+use lvsmesh_core::time::{Mono, nanos};
 use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_proto::v1;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
@@ -27,34 +29,79 @@ use crate::lease::Tenure;
 pub(super) trait ConnectionTracker: Clone + Send + Sync + 'static {
     /// Returns the real servers with connections in the services of `pool`, or `None` if that cannot be determined now.
     fn real_servers_in_use(
-        &self,
+        &mut self,
         pool: &str,
     ) -> impl Future<Output = Option<BTreeSet<SocketAddr>>> + Send;
 }
 
-impl ConnectionTracker for FleetHandle {
-    async fn real_servers_in_use(&self, pool: &str) -> Option<BTreeSet<SocketAddr>> {
-        if pools_missing_idle_connections(self).await.contains(pool) {
-            return None;
-        }
-        servers_in_use(self, &BTreeSet::from([pool])).await
+/// Reads the IPVS tables. It compares their counters between calls, so each caller needs its own copy.
+#[derive(Clone, Debug)]
+pub(super) struct IpvsTracker {
+    fleet: FleetHandle,
+    started_at: Instant,
+    half_closed: HalfClosedWatch<SocketAddr>,
+}
+
+impl IpvsTracker {
+    pub(super) fn new(fleet: FleetHandle) -> Self {
+        Self { fleet, started_at: Instant::now(), half_closed: HalfClosedWatch::default() }
+    }
+
+    /// Returns the real servers with connections in the services that use `pools`, or `None` if that is unknown.
+    pub(super) async fn servers_in_use(
+        &mut self,
+        pools: &BTreeSet<&str>,
+    ) -> Option<BTreeSet<SocketAddr>> {
+        let Usage { mut open, mut closing } = read_usage(&self.fleet, pools).await?;
+        closing.retain(|server, _| !open.contains(server));
+        let now = Mono(nanos(self.started_at.elapsed()));
+        open.extend(self.half_closed.update(closing, now).into_keys());
+        Some(open)
     }
 }
 
-/// Returns the real servers with connections in the services that use `pools`.
+impl ConnectionTracker for IpvsTracker {
+    async fn real_servers_in_use(&mut self, pool: &str) -> Option<BTreeSet<SocketAddr>> {
+        if pools_missing_idle_connections(&self.fleet).await.contains(pool) {
+            return None;
+        }
+        self.servers_in_use(&BTreeSet::from([pool])).await
+    }
+}
+
+/// The connections of real servers, by the addresses that their pools list.
+#[derive(Debug, Default)]
+struct Usage {
+    open: BTreeSet<SocketAddr>,
+    /// The packet counters of the servers whose connections may be half-closed.
+    closing: BTreeMap<SocketAddr, u64>,
+}
+
+impl Usage {
+    fn add(&mut self, service: ServiceKey, server: SocketAddr, counters: Counters, packets: u64) {
+        // The kernel counts all UDP connections as inactive.
+        let is_udp = matches!(service, ServiceKey::Address { protocol: Protocol::Udp, .. });
+        for listed in service.listed_as(server) {
+            if counters.active > 0 || (is_udp && counters.inactive > 0) {
+                self.open.insert(listed);
+            } else if counters.inactive > 0 {
+                *self.closing.entry(listed).or_default() += packets;
+            }
+        }
+    }
+}
+
+/// Returns the connections in the services that use `pools`.
 ///
 /// Reads the local IPVS table, and those of the directors that forward routed groups or hold other failover sets. The
 /// result is unknown while this node does not hold the default set, or a set that uses one of the pools has no holder.
-pub(super) async fn servers_in_use(
-    fleet: &FleetHandle,
-    pools: &BTreeSet<&str>,
-) -> Option<BTreeSet<SocketAddr>> {
+async fn read_usage(fleet: &FleetHandle, pools: &BTreeSet<&str>) -> Option<Usage> {
     let is_holder = matches!(*fleet.lease.tenure.borrow(), Tenure::Holding { .. });
     let listing = match Ipvs::open().await {
         Ok(mut ipvs) if is_holder => list_with_inherited(fleet, &mut ipvs).await?,
         // Without IPVS support, a fleet has no holder and no connections.
         Err(KernelError::IpvsMissing) if fleet.find_holder().await.is_none() => {
-            return Some(BTreeSet::new());
+            return Some(Usage::default());
         }
         Ok(_) | Err(_) => return None,
     };
@@ -71,13 +118,11 @@ pub(super) async fn servers_in_use(
     let counters = listing.counters.into_iter().filter(|((service, _), _)| {
         wanted.contains(service) && !elsewhere.values().any(|keys| keys.contains(service))
     });
-    let used = counters.filter(|((service, _), counters)| {
-        // The kernel counts all UDP connections as inactive. Inactive TCP connections are closing.
-        let is_udp = matches!(service, ServiceKey::Address { protocol: Protocol::Udp, .. });
-        counters.active > 0 || (is_udp && counters.inactive > 0)
-    });
-    let mut used: BTreeSet<SocketAddr> =
-        used.flat_map(|((service, server), _)| service.listed_as(server)).collect();
+    let mut usage = Usage::default();
+    for ((service, server), counters) in counters {
+        let statistics = listing.destinations.get(&(service, server)).copied().unwrap_or_default();
+        usage.add(service, server, counters, statistics.packets_in + statistics.packets_out);
+    }
     for (holder, keys) in elsewhere {
         remote.entry(holder).or_default().extend(keys);
     }
@@ -85,8 +130,7 @@ pub(super) async fn servers_in_use(
         keys.retain(|key| wanted.contains(key));
         !keys.is_empty()
     });
-    used.extend(servers_in_use_on_other_directors(fleet, &remote).await?);
-    Some(used)
+    add_usage_of_other_directors(fleet, &remote, usage).await
 }
 
 /// The IPVS services that each other director forwards.
@@ -155,13 +199,13 @@ fn routed_services_by_director(fleet: &FleetHandle) -> Option<ServicesByDirector
     Some(others)
 }
 
-/// Returns the real servers that the directors have connections to in the given services. Their counters are
-/// complete, because a director that is a real server forwards no routed group, and gets no sync with named sets.
-async fn servers_in_use_on_other_directors(
+/// Adds the connections that the directors have in the given services. Their counters are complete, because a director
+/// that is a real server forwards no routed group, and gets no sync with named sets.
+async fn add_usage_of_other_directors(
     fleet: &FleetHandle,
     services: &ServicesByDirector,
-) -> Option<Vec<SocketAddr>> {
-    const UDP: u32 = 17;
+    mut usage: Usage,
+) -> Option<Usage> {
     let state = fleet.applied_state();
     let mut others = BTreeMap::new();
     for id in services.keys() {
@@ -174,7 +218,6 @@ async fn servers_in_use_on_other_directors(
         let call = control.list_ipvs(context.request(request));
         Some(timeout(fleet.timeouts.answer, call).await.ok()?.ok()?.into_inner().services)
     });
-    let mut used = Vec::new();
     let tables = join_all(tables).await;
     for (table, keys) in tables.into_iter().zip(services.values()) {
         for service in &table? {
@@ -182,17 +225,18 @@ async fn servers_in_use_on_other_directors(
             else {
                 continue;
             };
-            let open = service
-                .destinations
-                .iter()
-                .filter(|it| it.active > 0 || (service.protocol == UDP && it.inactive > 0));
-            let open = open.filter_map(|it| {
-                Some(SocketAddr::new(it.address.parse().ok()?, it.port.try_into().ok()?))
-            });
-            used.extend(open.flat_map(|it| key.listed_as(it)));
+            for destination in &service.destinations {
+                let v1::IpvsDestination { address, port, active, inactive, statistics, .. } =
+                    destination;
+                let server = SocketAddr::new(address.parse().ok()?, (*port).try_into().ok()?);
+                let counters =
+                    Counters { active: *active, inactive: *inactive, ..Counters::default() };
+                let packets = statistics.map_or_default(|it| it.packets_in + it.packets_out);
+                usage.add(key, server, counters, packets);
+            }
         }
     }
-    Some(used)
+    Some(usage)
 }
 
 #[cfg(test)]

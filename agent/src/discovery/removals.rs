@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::PROPOSAL_RETRY_DELAY;
-use super::real_server_connections::servers_in_use;
+use super::real_server_connections::IpvsTracker;
 use crate::fleet::changes::leader_task::{self, Proposer};
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::reports::connection_count::pools_missing_idle_connections;
@@ -34,6 +34,7 @@ async fn end_drains(
     let started_at = Instant::now();
     let clock = || Mono(nanos(started_at.elapsed()));
     let mut timers = RemovalTimers::default();
+    let mut tracker = IpvsTracker::new(fleet.clone());
     while applied.wait_for(|it| it.state.removals().next().is_some()).await.is_ok() {
         let state = applied.borrow().state.clone();
         // Read before the counters, so that those are never older than the minimum drain time.
@@ -41,7 +42,7 @@ async fn end_drains(
         let uncounted = pools_missing_idle_connections(fleet).await;
         let draining = state.removals().map(|it| it.pool.as_str());
         let counted: BTreeSet<&str> = draining.filter(|it| !uncounted.contains(*it)).collect();
-        let in_use = if counted.is_empty() { None } else { servers_in_use(fleet, &counted).await };
+        let in_use = if counted.is_empty() { None } else { tracker.servers_in_use(&counted).await };
         let (ended, next_check) = timers.evaluate(&state, &counted, in_use.as_ref(), now);
         if ended.is_empty() {
             sleep(next_check.unwrap_or(now).remaining(clock())).await;

@@ -96,7 +96,7 @@ fn file_source(path: &std::path::Path) -> Discovery {
 struct NoConnections;
 
 impl ConnectionTracker for NoConnections {
-    async fn real_servers_in_use(&self, _pool: &str) -> Option<BTreeSet<SocketAddr>> {
+    async fn real_servers_in_use(&mut self, _pool: &str) -> Option<BTreeSet<SocketAddr>> {
         Some(BTreeSet::new())
     }
 }

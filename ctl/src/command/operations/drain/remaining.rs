@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use lvsmesh_core::kernel_diff::ServiceKey;
+use lvsmesh_core::kernel_target::half_closed::{HalfClosedWatch, Traffic};
+use lvsmesh_core::time::Mono;
 use lvsmesh_proto::v1;
 
 use crate::render::{abridged, counted, format_endpoint};
@@ -18,13 +20,20 @@ struct Usage {
     flows: u64,
     /// Persistence templates. They count because the client may reconnect.
     persistent_clients: u64,
+    /// Whether connections that the clients have half-closed still move data.
+    has_half_closed: bool,
 }
+
+/// The names of a service and of a director.
+pub(super) type ServiceOnDirector = (String, String);
 
 /// The directors' remaining connections to the drained real servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Remaining {
-    /// By the names of the service and the director. Has no empty entry.
-    usage: BTreeMap<(String, String), Usage>,
+    /// Has no empty entry.
+    usage: BTreeMap<ServiceOnDirector, Usage>,
+    /// The packet counters of the real servers whose TCP connections may be half-closed.
+    closing: BTreeMap<ServiceOnDirector, u64>,
     /// How many of the connections and flows a director has inherited. IPVS cannot end those.
     pub(super) inherited: u64,
     /// Whether a director still has one of the servers in its table.
@@ -78,11 +87,16 @@ impl Remaining {
         self.inherited += open;
         let mut persistent_clients = 0;
         for destination in &service.destinations {
-            let v1::IpvsDestination { address, port, active, inactive, .. } = destination;
+            let v1::IpvsDestination { address, port, active, inactive, statistics, .. } =
+                destination;
             if !drained.contains(format_endpoint(address, *port).as_str()) {
                 continue;
             }
-            // The kernel reports every UDP flow as inactive. An inactive TCP connection is closing.
+            if !is_udp && *inactive > 0 {
+                let packets = statistics.map_or_default(|it| it.packets_in + it.packets_out);
+                *self.closing.entry((name.clone(), table.node.clone())).or_default() += packets;
+            }
+            // The kernel reports every UDP flow as inactive.
             open += u64::from(*active) + if is_udp { u64::from(*inactive) } else { 0 };
             persistent_clients += u64::from(destination.persistent);
             self.is_listed = true;
@@ -92,21 +106,50 @@ impl Remaining {
             }
         }
         let (connections, flows) = if is_udp { (0, open) } else { (open, 0) };
-        let usage = Usage { connections, flows, persistent_clients };
+        let usage = Usage { connections, flows, persistent_clients, has_half_closed: false };
         self.add_usage((name.clone(), table.node.clone()), usage);
     }
 
-    fn add_usage(&mut self, service_and_director: (String, String), more: Usage) {
+    fn add_usage(&mut self, service_and_director: ServiceOnDirector, more: Usage) {
         if more != Usage::default() {
             let usage = self.usage.entry(service_and_director).or_default();
             usage.connections += more.connections;
             usage.flows += more.flows;
             usage.persistent_clients += more.persistent_clients;
+            usage.has_half_closed |= more.has_half_closed;
+        }
+    }
+
+    /// Adds the half-closed connections that still move data. Returns `false` if it is too early to tell.
+    pub(super) fn add_half_closed(
+        &mut self,
+        watch: &mut HalfClosedWatch<ServiceOnDirector>,
+        now: Mono,
+    ) -> bool {
+        let mut closing = std::mem::take(&mut self.closing);
+        closing.retain(|key, _| self.usage.get(key).is_none_or(|it| it.connections == 0));
+        let mut is_known = true;
+        for (key, traffic) in watch.update(closing, now) {
+            match traffic {
+                Traffic::Flowing => {
+                    self.add_usage(key, Usage { has_half_closed: true, ..Usage::default() });
+                }
+                Traffic::Unknown => is_known = false,
+            }
+        }
+        is_known
+    }
+
+    /// Takes over the packet counters of another table.
+    pub(super) fn take_closing(&mut self, other: &mut Self) {
+        for (key, packets) in std::mem::take(&mut other.closing) {
+            *self.closing.entry(key).or_default() += packets;
         }
     }
 
     /// Adds the count of another table.
-    pub(super) fn merge(&mut self, other: Self) {
+    pub(super) fn merge(&mut self, mut other: Self) {
+        self.take_closing(&mut other);
         for (service_and_director, usage) in other.usage {
             self.add_usage(service_and_director, usage);
         }
@@ -156,7 +199,8 @@ impl fmt::Display for Remaining {
                 (usage.persistent_clients, "persistent client"),
             ];
             let parts = counts.into_iter().filter(|(count, _)| *count > 0);
-            let parts = parts.map(|(count, noun)| counted(count, noun));
+            let half_closed = usage.has_half_closed.then(|| "half-closed connections".to_owned());
+            let parts = parts.map(|(count, noun)| counted(count, noun)).chain(half_closed);
             format!("{service}: {} on {director}", Vec::from_iter(parts).join(" and "))
         });
         let unknown = self

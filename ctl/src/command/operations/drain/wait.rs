@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_core::command::Announcement;
 use lvsmesh_core::kernel_diff::ServiceKey;
+use lvsmesh_core::kernel_target::half_closed::HalfClosedWatch;
+use lvsmesh_core::time::{Mono, nanos};
 use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::control_client::ControlClient;
 
@@ -14,6 +16,10 @@ use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a wait may exceed its timeout to tell half-closed connections from closed ones.
+const SETTLING_TIME: Duration = Duration::from_secs(5);
+const SETTLING_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Time for the last handshakes to complete. Until then, IPVS counts a new connection as inactive, like a closed one.
 const HANDSHAKE_TIME: Duration = Duration::from_millis(500);
@@ -103,13 +109,20 @@ pub(crate) async fn wait_until_drained(
     let drained: BTreeSet<&str> = drained.iter().map(String::as_str).collect();
     let started_at = Instant::now();
     let (mut last, mut unknown_directors) = (None, UnknownDirectors::default());
+    let mut half_closed = HalfClosedWatch::default();
     loop {
         // Counting fails while the VIPs are moving.
-        if let Some(remaining) =
+        if let Some(mut remaining) =
             count_fleet_connections(client, &drained, services, &mut unknown_directors).await
         {
+            let now = Mono(nanos(started_at.elapsed()));
+            let is_complete = remaining.add_half_closed(&mut half_closed, now);
             if !remaining.may_have_connections() {
-                return Ok(remaining);
+                if is_complete || started_at.elapsed() >= timeout.saturating_add(SETTLING_TIME) {
+                    return Ok(remaining);
+                }
+                tokio::time::sleep(SETTLING_POLL_INTERVAL).await;
+                continue;
             }
             if last.as_ref() != Some(&remaining) {
                 print_stderr(&format!("remaining: {remaining}"));
@@ -221,7 +234,8 @@ async fn count_fleet_connections(
     total.includes_unsynced = !sync && counts.iter().any(Remaining::may_have_connections);
     total.uncounted_directors = uncounted_directors;
     if sync {
-        // With connection sync, each director has a copy of all connections.
+        // With connection sync, each director has a copy of all connections, but counts only its own packets.
+        counts.iter_mut().for_each(|count| total.take_closing(count));
         counts = counts.into_iter().max_by_key(Remaining::total).into_iter().collect();
     }
     let held = status.vips.iter().filter(|vip| vip.routed.is_none() && !vip.holder.is_empty());
