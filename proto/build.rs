@@ -49,7 +49,7 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
     (
         r#"skip_serializing_if = "Vec::is_empty""#,
         "FailoverResponse.unmoved_vips GetUpgradeResponse.warnings RemoveNodeResponse.still_announced \
-        VipStatus.unserved_addresses ApplyResponse.draining PlanResponse.draining \
+        VipStatus.unserved_addresses ApplyResponse.draining ApplyResponse.cut PlanResponse.draining \
         VipStatus.reasons PlannedNode.held_sets PoolStatus.servers ExamineResponse.notes NodeStatus.found",
     ),
     (

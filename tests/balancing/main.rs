@@ -30,6 +30,7 @@ mod ipvs_paths;
 mod ipvs_plans;
 mod ipvs_readme;
 mod ipvs_reboot;
+mod ipvs_removals;
 mod ipvs_repair;
 mod ipvs_routed;
 mod ipvs_snmp;

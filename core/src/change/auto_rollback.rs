@@ -95,7 +95,7 @@ impl CountdownAction {
                 author,
                 why,
                 unix_ms,
-                drain: state.removal_drain(None),
+                drain: state.rollback_drain(),
             },
         }
     }

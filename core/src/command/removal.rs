@@ -13,18 +13,19 @@ pub enum RemovalDrain {
     /// They have as long as those of a discovered server have by default, in the services whose clients leave a server
     /// of weight 0 by themselves.
     Default,
+    /// Like `Default`, and also in persistent TCP services if the real server has a health check. Persistent clients
+    /// keep returning to a server of weight 0, and only a check notices when it is switched off.
+    DefaultAndPersistent,
     /// They have this long, which is not zero, also in UDP and persistent services.
     For(Duration),
 }
 
 impl RemovalDrain {
-    /// Returns the drain for an operator's choice of time, if there is one.
-    #[must_use]
-    pub const fn requested(time: Option<Duration>) -> Self {
-        match time {
-            None => Self::Default,
-            Some(Duration::ZERO) => Self::Cut,
-            Some(time) => Self::For(time),
+    /// Returns the drain that a real server without a health check gets instead.
+    pub(crate) const fn without_check(self) -> Self {
+        match self {
+            Self::DefaultAndPersistent => Self::Default,
+            Self::Cut | Self::Default | Self::For(_) => self,
         }
     }
 
@@ -33,7 +34,7 @@ impl RemovalDrain {
     pub fn limit(self) -> Duration {
         match self {
             Self::Cut => Duration::ZERO,
-            Self::Default => Guard::default().drain,
+            Self::Default | Self::DefaultAndPersistent => Guard::default().drain,
             Self::For(time) => time,
         }
     }
@@ -45,6 +46,7 @@ impl RemovalDrain {
             && match self {
                 Self::Cut => false,
                 Self::Default => !service.is_udp() && service.persistence.timeout.is_zero(),
+                Self::DefaultAndPersistent => service.is_tcp() || Self::Default.applies_to(service),
                 Self::For(_) => true,
             }
     }

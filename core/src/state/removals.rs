@@ -10,6 +10,7 @@ use super::State;
 use super::port_changes::with_changed_port;
 use crate::command::{RemovalDrain, RemovalId};
 use crate::model::{Document, OnFailure, Pool, PoolIndex, PoolSource, RealServer, Service};
+use crate::stored_text::is_rollback;
 use crate::version::Feature;
 
 /// A real server that its pool no longer lists, and that is draining.
@@ -73,14 +74,25 @@ impl State {
         self.draining_pools == other.draining_pools
     }
 
-    /// Returns the drain of a change whose author has asked for `time`. Below cluster version 11, nothing drains.
+    /// Returns the drain of a change with this `message`, whose author has asked for `time`. Below cluster version 11,
+    /// nothing drains.
     #[must_use]
-    pub const fn removal_drain(&self, time: Option<Duration>) -> RemovalDrain {
-        if self.allows(Feature::REMOVAL_DRAIN) {
-            RemovalDrain::requested(time)
-        } else {
-            RemovalDrain::Cut
+    pub fn removal_drain(&self, time: Option<Duration>, message: &str) -> RemovalDrain {
+        match time {
+            _ if !self.allows(Feature::REMOVAL_DRAIN) => RemovalDrain::Cut,
+            Some(Duration::ZERO) => RemovalDrain::Cut,
+            Some(time) => RemovalDrain::For(time),
+            None if is_rollback(message) || !self.allows(Feature::PERSISTENT_DRAIN) => {
+                self.rollback_drain()
+            }
+            None => RemovalDrain::DefaultAndPersistent,
         }
+    }
+
+    /// Returns the drain of a rollback. It removes a server that may be faulty, so persistent clients leave at once.
+    #[must_use]
+    pub const fn rollback_drain(&self) -> RemovalDrain {
+        if self.allows(Feature::REMOVAL_DRAIN) { RemovalDrain::Default } else { RemovalDrain::Cut }
     }
 
     /// Returns the real servers that start to drain if `document` becomes the next revision.
@@ -136,6 +148,8 @@ impl State {
                     Some(ongoing) => (&ongoing.server, ongoing.revision, ongoing.drain),
                     None => (server, self.revision() + 1, drain),
                 };
+                let is_checked = pool.checks.iter().any(|check| check.is_for(address));
+                let drain = if is_checked { drain } else { drain.without_check() };
                 if services.iter().any(|service| drain.applies_to(service))
                     && self.may_have_connections(old, server)
                     && can_stay_beside(server, listed, next)

@@ -21,6 +21,29 @@ pub(crate) fn drain_notes(draining: &[RemovedServers]) -> String {
     draining.iter().map(note).collect()
 }
 
+/// Describes the drains that an earlier command has started, and how to end them.
+pub(crate) fn ongoing_drain_notes(draining: &[RemovedServers]) -> String {
+    let Some(example) = draining.iter().flat_map(|it| &it.real_servers).next() else {
+        return String::new();
+    };
+    let notes = drain_notes(draining);
+    format!(
+        "{notes}to cut a server's connections now: lvsctl realserver remove {example} --drain 0\n"
+    )
+}
+
+/// Returns a line for each removed real server whose drain a command ends.
+pub(crate) fn cut_notes(cut: &[RemovedServers], is_dry_run: bool) -> String {
+    let verb = if is_dry_run { "would be" } else { "are" };
+    let mut notes = String::new();
+    for RemovedServers { pool, real_servers, .. } in cut {
+        for server in real_servers {
+            notes += &format!("pool {pool}: the connections of {server} {verb} cut\n");
+        }
+    }
+    notes
+}
+
 /// Renders the pools that use service discovery or have draining real servers, or all pools if `wide`.
 pub(super) fn pool_table(pools: &[PoolStatus], wide: bool) -> String {
     let row = |pool: &PoolStatus| {

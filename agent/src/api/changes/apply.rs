@@ -166,7 +166,8 @@ pub(crate) async fn apply_on_leader(
             refuse_rollback_into_trial(document, &state)?;
         }
         let cleared = state.places_cleared_by(document, &request.message);
-        let draining = removal_drain::predict(&state, document, request.drain_ms).await?;
+        let draining =
+            removal_drain::predict(&state, document, request.drain_ms, &request.message).await?;
         // The checks for dropped keys and trials, and the drains that end or start, hold only for this revision.
         let depends_on_revision = client_level < LEVEL
             || within_ms.is_some()
@@ -188,8 +189,16 @@ pub(crate) async fn apply_on_leader(
         match commit_or_preview_apply(changes, apply, request, context, within_ms, warnings).await {
             // Another change was committed first, so retry. The request's deadline bounds this loop.
             Err(CallError::Rejected(Rejection::Stale { .. })) if pinned => {}
-            Ok(preview) if request.dry_run => return Ok(v1::ApplyResponse { draining, ..preview }),
-            result => return result,
+            Err(error) => return Err(error),
+            Ok(preview) if request.dry_run => {
+                return Ok(v1::ApplyResponse { draining, cut: request.cut.clone(), ..preview });
+            }
+            Ok(response) => {
+                removal_drain::cut(&changes.fleet, context, &request.cut).await?;
+                let draining =
+                    removal_drain::of_revision(&changes.fleet.applied_state(), response.revision);
+                return Ok(v1::ApplyResponse { draining, cut: request.cut.clone(), ..response });
+            }
         }
     }
 }
@@ -251,16 +260,15 @@ async fn commit_or_preview_apply(
                 changes: changes.unwrap_or_default(),
                 warnings,
                 confirms,
-                draining: removal_drain::of_revision(&applied, revision),
+                ..v1::ApplyResponse::default()
             })
         }
         Outcome::Unchanged { revision } => Ok(v1::ApplyResponse {
             revision,
             unchanged: true,
-            changes: Vec::new(),
             warnings,
             confirms,
-            draining: removal_drain::of_revision(&changes.fleet.applied_state(), revision),
+            ..v1::ApplyResponse::default()
         }),
         outcome @ (Outcome::Admitted { .. }
         | Outcome::Removed { .. }

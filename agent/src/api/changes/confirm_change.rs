@@ -149,7 +149,7 @@ async fn propose_rollback(
             format!("{author}{ROLLBACK_REQUESTED}: {}", message.replace(char::is_control, " "))
         }
     };
-    let drain = fleet.applied_state().removal_drain(None);
+    let drain = fleet.applied_state().rollback_drain();
     let fate = ConfirmationUpdate::TakenBack { author, why, unix_ms: unix_ms(), drain };
     let command = Command::Confirmation { revision: request.revision, update: fate };
     // The audit description is empty, because the history records the rollback.

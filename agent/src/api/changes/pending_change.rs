@@ -67,7 +67,7 @@ pub(super) fn as_delta(state: &State, apply: &Apply, drain_ms: Option<u64>) -> A
         base: state.revision(),
         amendment: DocumentDelta::between(state.declared_document(), &apply.document),
         cleared: state.places_cleared_by(&apply.document, &apply.message),
-        drain: removal_drain::requested(state, drain_ms),
+        drain: removal_drain::requested(state, drain_ms, &apply.message),
         author: apply.author.clone(),
         message: apply.message.clone(),
         unix_ms: apply.unix_ms,

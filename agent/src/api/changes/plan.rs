@@ -243,7 +243,7 @@ impl Change<'_> {
     ) -> Result<(v1::PlanResponse, Option<Command>), CallError> {
         let Self { state, document, expected_revision, drain_ms, context, try_with } = self;
         let revision = state.revision();
-        let draining = super::removal_drain::predict(state, &document, drain_ms).await?;
+        let draining = super::removal_drain::predict(state, &document, drain_ms, "").await?;
         let input_len = document_jobs::change_len(state, &document);
         let needed = |state: &State, document: &Document| {
             NeededDetails::of_change(state.document(), document)

@@ -21,7 +21,7 @@ fn amend(state: &State, document: &Document, time: Option<Duration>) -> Amend {
         base: state.revision(),
         amendment: DocumentDelta::between(state.declared_document(), document),
         cleared: state.places_cleared_by(document, ""),
-        drain: state.removal_drain(time),
+        drain: state.removal_drain(time, ""),
         author: "operator/ann".into(),
         message: String::new(),
         unix_ms: 0,
@@ -106,23 +106,68 @@ fn server_that_is_added_again_keeps_its_override_only_while_it_drains() {
     assert_eq!(fleet.state.overrides().count(), 0);
 }
 
+/// Returns a document with a plain, a UDP, a persistent and a `dh` service.
+fn with_every_kind_of_service(servers: &[u8]) -> Document {
+    let mut document = document(servers);
+    let [mut udp, mut persistent, mut dh] =
+        ["udp", "persistent", "dh"].map(|name| Service::new(name, "web", 80, "web"));
+    udp.listen = Listen::Port { protocol: Protocol::Udp, port: 80 };
+    persistent.persistence.timeout = MINUTE;
+    dh.scheduler = Scheduler::Dh;
+    document.services.extend([udp, persistent, dh]);
+    document
+}
+
+fn table_sizes(fleet: &Fixture) -> Vec<usize> {
+    tables(fleet).iter().map(Vec::len).collect()
+}
+
 #[test]
-fn udp_and_persistent_services_drain_only_on_request_and_dh_never() {
-    let with_services = |servers| {
-        let mut document = document(servers);
-        let [mut udp, mut persistent, mut dh] =
-            ["udp", "persistent", "dh"].map(|name| Service::new(name, "web", 80, "web"));
-        udp.listen = Listen::Port { protocol: Protocol::Udp, port: 80 };
-        persistent.persistence.timeout = MINUTE;
-        dh.scheduler = Scheduler::Dh;
-        document.services.extend([udp, persistent, dh]);
-        document
-    };
-    for (time, expected) in [(None, [2, 1, 1, 1]), (Some(MINUTE), [2, 2, 2, 1])] {
-        let mut fleet = fleet_with(with_services(&[1, 2]));
-        change(&mut fleet, &with_services(&[1]), time);
-        assert_eq!(Vec::from_iter(tables(&fleet).iter().map(Vec::len)), expected);
+fn persistent_services_drain_by_default_udp_on_request_and_dh_never() {
+    for (time, expected) in [(None, [2, 1, 2, 1]), (Some(MINUTE), [2, 2, 2, 1])] {
+        let mut fleet = fleet_with(with_every_kind_of_service(&[1, 2]));
+        change(&mut fleet, &with_every_kind_of_service(&[1]), time);
+        assert_eq!(table_sizes(&fleet), expected);
     }
+}
+
+#[test]
+fn persistent_clients_leave_at_once_after_a_rollback() {
+    let mut fleet = fleet_with(with_every_kind_of_service(&[1, 2]));
+    let drain = fleet.state.removal_drain(None, "rollback to revision 1");
+    let amend = Amend { drain, ..amend(&fleet.state, &with_every_kind_of_service(&[1]), None) };
+    commit(&mut fleet, Command::Amend(amend));
+    assert_eq!(table_sizes(&fleet), [2, 1, 1, 1]);
+}
+
+#[test]
+fn persistent_clients_leave_at_once_if_no_check_would_notice_a_dead_server() {
+    let mut unchecked = with_every_kind_of_service(&[1]);
+    unchecked.pools[0].checks.clear();
+    let mut fleet = fleet_with(with_every_kind_of_service(&[1, 2]));
+    change(&mut fleet, &with_every_kind_of_service(&[1]), None);
+    change(&mut fleet, &unchecked, None);
+    assert_eq!(table_sizes(&fleet), [2, 1, 1, 1]);
+}
+
+#[test]
+fn persistent_clients_leave_at_once_below_cluster_version_12() {
+    let mut fleet = Fixture::new();
+    fleet.apply_command(Command::Finalize { level: 11 });
+    fleet.apply_command(apply_document_command(with_every_kind_of_service(&[1, 2]), None));
+    change(&mut fleet, &with_every_kind_of_service(&[1]), None);
+    assert_eq!(table_sizes(&fleet), [2, 1, 1, 1]);
+}
+
+#[test]
+fn removed_server_that_is_switched_off_leaves_the_table_without_an_alarm() {
+    let mut fleet = fleet_with(document(&[1, 2]));
+    change(&mut fleet, &document(&[1]), None);
+    commit(&mut fleet, server_down_command(2));
+    assert_eq!(tables(&fleet), [[11]]);
+    let alerts = fleet.state.active_alerts();
+    let mut reported = fleet.state.events().all().chain(&alerts);
+    assert!(reported.all(|event| event.kind != Kind::RealServerDown));
 }
 
 #[test]

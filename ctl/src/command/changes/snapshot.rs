@@ -187,7 +187,7 @@ async fn restore_snapshot(
         unverified_author: submit_revision::local_author(),
         dry_run: true,
         request_id: submit_revision::new_request_id(),
-        drain_ms: None,
+        ..v1::ApplyRequest::default()
     };
     let mut preview = client.apply(request.clone()).await?;
     let interventions = Interventions::of(&backup);

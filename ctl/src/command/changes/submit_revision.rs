@@ -97,6 +97,7 @@ impl ChangeRequest {
         self.expected_revision = self.expected_revision.or(checked_revision);
         let dry_run = self.change_options.dry_run;
         let wait = Wait::prepare(client, &self.change_options).await?;
+        let cuts = !self.change_options.cut.is_empty();
         let (response, trial) = self.send(client).await?;
         let mode = if dry_run { RunMode::DryRun } else { RunMode::Commit };
         let json = Json { trial: trial.clone(), ..result_json(&response, mode) };
@@ -104,7 +105,12 @@ impl ChangeRequest {
             || trial.as_ref().map(pending_change::rollback_notice).unwrap_or_default();
         let stdout =
             format_output(format, &json, || render_result(&response, mode) + &pending_note())?;
-        let pending = dry_run && !response.unchanged;
+        if cuts && response.cut.is_empty() {
+            let failure = Failure::failed("cannot cut the drain: an agent is older than 0.11.0")
+                .with_hint("run `lvsctl override ADDRESS --down --for 5m` instead");
+            return Ok(Outcome::success(stdout).with_failure(&failure));
+        }
+        let pending = dry_run && (!response.unchanged || cuts);
         if let Some(wait) = wait {
             let base = match (&trial, response.unchanged) {
                 // The command is repeated while its first run still awaits confirmation.
@@ -127,8 +133,13 @@ impl ChangeRequest {
 
 pub(crate) fn render_result(response: &v1::ApplyResponse, mode: RunMode) -> String {
     let v1::ApplyResponse { revision, unchanged, changes, .. } = response;
+    let cut_notes = pools::cut_notes(&response.cut, mode == RunMode::DryRun);
+    if *unchanged && cut_notes.is_empty() {
+        let drain_notes = pools::ongoing_drain_notes(&response.draining);
+        return format!("revision {revision} already matches; nothing changed\n{drain_notes}");
+    }
     if *unchanged {
-        return format!("revision {revision} already matches; nothing changed\n");
+        return cut_notes;
     }
     let warnings: String =
         collect_warnings(response).iter().map(|line| format!("warning: {line}\n")).collect();
@@ -140,7 +151,7 @@ pub(crate) fn render_result(response: &v1::ApplyResponse, mode: RunMode) -> Stri
     for change in changes {
         text += &format!("  {change}\n");
     }
-    text + &pools::drain_notes(&response.draining) + &warnings
+    text + &pools::drain_notes(&response.draining) + &cut_notes + &warnings
 }
 
 pub(crate) fn collect_warnings(response: &v1::ApplyResponse) -> Vec<String> {

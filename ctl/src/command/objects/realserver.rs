@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
+use std::time::Duration;
 
 use lvsmesh_core::model::text::is_name;
 use lvsmesh_core::model::{Document, PoolSource, RealServer, ServicePorts};
+use lvsmesh_proto::v1;
+use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::edit_object_fields::submit_edit;
 use crate::client::Client;
@@ -32,7 +35,7 @@ pub(crate) enum Realserver {
     /// Change a real server's weight; 0 gets no new connections.
     #[command(after_help = EXAMPLES)]
     Set(Set),
-    /// Remove a real server from its pools.
+    /// Remove a real server from its pools. With `--drain 0`, also cuts one that is already removed and still drains.
     Remove(Remove),
 }
 
@@ -155,14 +158,16 @@ impl Realserver {
             }
             Self::Set(Set { selector, weight, change_options }) => {
                 let description = format!("weight of {} to {weight}", selector.which);
-                let change = RealServerChange::SetWeight(weight);
-                selector.submit_change(options, change_options, &description, change).await
+                change_options.validate()?;
+                let addresses = selector.which.addresses(options).await?;
+                submit_edit(options, change_options, &description, |document, _| {
+                    let change = RealServerChange::SetWeight(weight);
+                    selector.edit_document(document, &addresses, change)
+                })
+                .await
             }
-            Self::Remove(Remove { selector, mut change_options }) => {
-                change_options.names_removal = true;
-                let description = format!("remove {}", selector.which);
-                let change = RealServerChange::Remove;
-                selector.submit_change(options, change_options, &description, change).await
+            Self::Remove(Remove { selector, change_options }) => {
+                selector.submit_removal(options, change_options).await
             }
         }
     }
@@ -244,18 +249,73 @@ fn ip_versions(addresses: impl Iterator<Item = IpAddr>) -> BTreeSet<bool> {
 }
 
 impl RealServerSelector {
-    /// Applies `change` to the selected real servers and submits the document.
-    async fn submit_change(
+    /// Removes the selected real servers from the document. With `--drain 0`, also ends the drains of those that are
+    /// already removed.
+    async fn submit_removal(
         &self,
         options: &Options,
-        change_options: ChangeOptions,
-        description: &str,
-        change: RealServerChange,
+        mut change_options: ChangeOptions,
     ) -> Result<Outcome, Failure> {
         change_options.validate()?;
+        change_options.names_removal = true;
         let addresses = self.which.addresses(options).await?;
-        let edit = |document: &Document| self.edit_document(document, &addresses, change);
-        submit_edit(options, change_options, description, |document, _| edit(document)).await
+        if change_options.drain == Some(Duration::ZERO) {
+            change_options.cut = self.fetch_draining(options, &addresses).await?;
+        }
+        let cuts = !change_options.cut.is_empty();
+        let edit = |document: &Document, _| {
+            let edited = self.edit_document(document, &addresses, RealServerChange::Remove);
+            edited.or_else(|not_listed| if cuts { Ok(document.clone()) } else { Err(not_listed) })
+        };
+        let description = format!("remove {}", self.which);
+        match submit_edit(options, change_options, &description, edit).await {
+            Err(failure)
+                if failure.exit_code == Exit::NotFound
+                    && self.fetch_draining(options, &addresses).await.is_ok_and(|it| !it.is_empty()) =>
+            {
+                Err(failure.with_hint(
+                    "it is already removed, and still drains; add `--drain 0` to cut its connections",
+                ))
+            }
+            result => result,
+        }
+    }
+
+    /// Returns the selected real servers that drain after their removal from a list.
+    async fn fetch_draining(
+        &self,
+        options: &Options,
+        addresses: &[IpAddr],
+    ) -> Result<Vec<v1::RemovedServers>, Failure> {
+        let request = v1::StatusRequest { pool_servers: true, ..Default::default() };
+        let status = options.client()?.call(request, ControlClient::status).await?;
+        let is_selected = |server: &v1::PoolServer| {
+            server.state == "draining"
+                && server.address.parse().is_ok_and(|it| self.selects(it, addresses))
+        };
+        let mut draining = Vec::new();
+        for pool in status.pools {
+            let servers = pool.servers.into_iter().filter(is_selected);
+            let real_servers: Vec<String> = servers.map(|server| server.address).collect();
+            if pool.source == "listed" && self.selects_pool(&pool.name) && !real_servers.is_empty()
+            {
+                draining.push(v1::RemovedServers { pool: pool.name, real_servers, drain_ms: 0 });
+            }
+        }
+        Ok(draining)
+    }
+
+    fn selects_pool(&self, pool: &str) -> bool {
+        self.pool.as_ref().is_none_or(|name| name == pool)
+    }
+
+    /// `addresses` are those that the argument stands for.
+    fn selects(&self, server: SocketAddr, addresses: &[IpAddr]) -> bool {
+        match &self.which {
+            RealServerRef::Address(address) => server.ip() == *address,
+            RealServerRef::AddressAndPort(socket_addr) => server == *socket_addr,
+            RealServerRef::Node(_) => addresses.contains(&server.ip()),
+        }
     }
 
     /// Returns a copy of `document` with the selected real servers changed or removed. `addresses` are those that the
@@ -266,15 +326,11 @@ impl RealServerSelector {
         addresses: &[IpAddr],
         change: RealServerChange,
     ) -> Result<Document, Failure> {
-        let is_selected = |real_server: &RealServer| match &self.which {
-            RealServerRef::Address(address) => real_server.address == *address,
-            RealServerRef::AddressAndPort(socket_addr) => real_server.socket_addr() == *socket_addr,
-            RealServerRef::Node(_) => addresses.contains(&real_server.address),
-        };
+        let is_selected = |server: &RealServer| self.selects(server.socket_addr(), addresses);
         let mut document = document.clone();
         let (mut found, mut discovered) = (false, Vec::new());
         for pool in &mut document.pools {
-            if self.pool.as_ref().is_some_and(|name| *name != pool.name) {
+            if !self.selects_pool(&pool.name) {
                 continue;
             }
             match &mut pool.source {

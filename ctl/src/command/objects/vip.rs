@@ -135,7 +135,7 @@ async fn submit_document(
         unverified_author: local_author(),
         dry_run: false,
         request_id: new_request_id(),
-        drain_ms: None,
+        ..v1::ApplyRequest::default()
     };
     client.apply(request).await
 }

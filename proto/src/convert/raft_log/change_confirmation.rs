@@ -56,7 +56,7 @@ pub(super) fn decode_confirmation_update(
         Wire::Left(left_ms) => ConfirmationUpdate::Left(left_ms),
         Wire::Confirmed(author) => ConfirmationUpdate::Confirmed { author },
         Wire::TakenBack(internal::TakenBack { author, why, unix_ms, drain_ms }) => {
-            let drain = super::removals::decode_drain(drain_ms);
+            let drain = super::removals::decode_drain(drain_ms, false);
             ConfirmationUpdate::TakenBack { author, why, unix_ms, drain }
         }
     };

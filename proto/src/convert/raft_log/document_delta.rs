@@ -1,6 +1,6 @@
 //! Conversions for document deltas.
 
-use lvsmesh_core::command::Amend;
+use lvsmesh_core::command::{Amend, RemovalDrain};
 use lvsmesh_core::model::{DocumentDelta, PoolDelta, Run};
 
 use super::drain;
@@ -74,6 +74,7 @@ impl From<&Amend> for internal::Amend {
             amendment: Some((&amend.amendment).into()),
             cleared: amend.cleared.iter().map(drain::format_target).collect(),
             drain_ms: super::removals::encode_drain(amend.drain),
+            drains_persistent: amend.drain == RemovalDrain::DefaultAndPersistent,
             author: amend.author.clone(),
             message: amend.message.clone(),
             unix_ms: amend.unix_ms,
@@ -87,7 +88,7 @@ pub(super) fn decode_amend(wire: internal::Amend) -> Result<Amend, DecodeError> 
         base: wire.base,
         amendment: decode_delta(wire.amendment.ok_or(missing)?)?,
         cleared: drain::parse_targets(&wire.cleared)?,
-        drain: super::removals::decode_drain(wire.drain_ms),
+        drain: super::removals::decode_drain(wire.drain_ms, wire.drains_persistent),
         author: wire.author,
         message: wire.message,
         unix_ms: wire.unix_ms,

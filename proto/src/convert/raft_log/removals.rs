@@ -16,14 +16,15 @@ use crate::v1;
 pub(super) fn encode_drain(drain: RemovalDrain) -> Option<u64> {
     match drain {
         RemovalDrain::Cut => None,
-        RemovalDrain::Default => Some(0),
+        RemovalDrain::Default | RemovalDrain::DefaultAndPersistent => Some(0),
         RemovalDrain::For(time) => Some(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
     }
 }
 
-pub(super) const fn decode_drain(drain_ms: Option<u64>) -> RemovalDrain {
+pub(super) const fn decode_drain(drain_ms: Option<u64>, drains_persistent: bool) -> RemovalDrain {
     match drain_ms {
         None => RemovalDrain::Cut,
+        Some(0) if drains_persistent => RemovalDrain::DefaultAndPersistent,
         Some(0) => RemovalDrain::Default,
         Some(millis) => RemovalDrain::For(Duration::from_millis(millis)),
     }
@@ -52,6 +53,7 @@ pub(super) fn to_snapshot(removal: &Removal) -> internal::Removal {
         position: removal.position as u64,
         revision: removal.revision,
         drain_ms: encode_drain(removal.drain),
+        drains_persistent: removal.drain == RemovalDrain::DefaultAndPersistent,
     }
 }
 
@@ -61,7 +63,7 @@ pub(super) fn from_snapshot(wire: internal::Removal) -> Result<Removal, DecodeEr
         pool: wire.pool,
         position: decode_index(wire.position)?,
         revision: wire.revision,
-        drain: decode_drain(wire.drain_ms),
+        drain: decode_drain(wire.drain_ms, wire.drains_persistent),
     })
 }
 
@@ -92,7 +94,8 @@ mod tests {
             forwarding: Some(Forwarding::Nat),
             ..RealServer::new([192, 0, 2, 3].into(), 8080, 0)
         };
-        for drain in [RemovalDrain::Default, RemovalDrain::For(Duration::from_millis(1))] {
+        let timed = RemovalDrain::For(Duration::from_millis(1));
+        for drain in [RemovalDrain::Default, RemovalDrain::DefaultAndPersistent, timed] {
             let removal = Removal { pool: "web".into(), server, position: 2, revision: 7, drain };
             assert_eq!(decode_ids(encode_ids(&[removal.id()])).unwrap(), [removal.id()]);
             assert_eq!(from_snapshot(to_snapshot(&removal)).unwrap(), removal);

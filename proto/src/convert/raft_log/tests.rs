@@ -178,7 +178,7 @@ fn change_awaiting_confirmation(
             base,
             amendment,
             cleared: Vec::new(),
-            drain: lvsmesh_core::command::RemovalDrain::Default,
+            drain: lvsmesh_core::command::RemovalDrain::DefaultAndPersistent,
             author,
             message,
             unix_ms: 7,

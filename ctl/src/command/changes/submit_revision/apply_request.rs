@@ -64,9 +64,13 @@ pub(crate) struct ChangeOptions {
     pub(crate) max_delete: Option<usize>,
 
     /// Let removed real servers keep their connections for at most this long, and wait for that; 0 cuts them at once.
-    /// Default: 5m without waiting, and 0 for UDP and persistent services.
+    /// Default: 5m without waiting, and 0 for UDP services.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration_or_zero)]
     pub(crate) drain: Option<Duration>,
+
+    /// Real servers that are already removed, and whose drains the change ends.
+    #[arg(skip)]
+    pub(crate) cut: Vec<v1::RemovedServers>,
 
     /// Wait until every node has applied the revision; with `ready`, also until every real server gets traffic. `no-worse` is like `ready`, but excuses what was broken before.
     #[arg(long, value_name = "UNTIL", num_args = 0..=1, default_missing_value = "applied")]
@@ -138,6 +142,7 @@ impl ChangeRequest {
             unverified_author: local_author(),
             dry_run: self.change_options.dry_run,
             request_id: id,
+            cut: self.change_options.cut,
         };
         check_request_len(&request)?;
         let Some(confirm_within) = confirm_within else {
