@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::Rules;
 use crate::command::{Command, ConfirmationUpdate};
 use crate::events::{Event, Kind, MonitoredComponent};
 use crate::model::{NodeId, SetName};
@@ -234,6 +235,8 @@ impl AffectedPools {
             Command::Audited { command, .. } => {
                 command.as_deref().map_or(Self::None, Self::for_command)
             }
+            // This rule changes the weight that a pool has.
+            Command::Finalize { level } if Rules::at(*level).waits_only_with_quorum => Self::All,
             Command::Apply(_)
             | Command::Amend(_)
             | Command::ApplyPending(_)
