@@ -22,6 +22,16 @@ fn publishing_needs_the_tests_and_both_use_the_workspaces_rust_version() {
 }
 
 #[test]
+fn nightly_workflow_runs_every_shard_with_the_workspaces_rust_version() {
+    let nightly = include_str!("../../.github/workflows/nightly.yml");
+    let headings = include_str!("../runner/tiers").lines().filter(|it| it.starts_with("[shard"));
+    let shards = Vec::from_iter(headings.map(|it| it.trim_matches(['[', ']']))).join(", ");
+    assert!(nightly.contains(&format!("tiers: [default safety, {shards}]\n")), "{nightly}");
+    let image = format!(" rust:{}-", env!("CARGO_PKG_RUST_VERSION"));
+    assert_eq!(nightly.matches(&image).count(), nightly.matches(" rust:").count(), "{nightly}");
+}
+
+#[test]
 fn systemd_ends_a_hung_start_but_not_a_slow_one() {
     let unit = include_str!("../../deploy/systemd/lvs-agent.service");
     assert!(unit.contains("\nTimeoutStartSec=10min\n"), "{unit}");
