@@ -85,11 +85,11 @@ fn waiting_server_keeps_the_quorum_when_an_old_one_goes() {
     let losses: [FleetAction; 3] = [
         |fleet| fleet.report_health(21, Some("refused")),
         |fleet| fleet.drain(21),
-        |fleet| fleet.apply_document(with_quorum(&[22, 23], 2, 1)),
+        |fleet| fleet.apply_document(with_quorum(&[22, 23], 3, 1)),
     ];
     for lose_old_server in losses {
-        let mut fleet = TestFleet::new(with_quorum(&[21, 22], 2, 1));
-        fleet.apply_document(with_quorum(&[21, 22, 23], 2, 1));
+        let mut fleet = TestFleet::new(with_quorum(&[21, 22], 3, 1));
+        fleet.apply_document(with_quorum(&[21, 22, 23], 3, 1));
         lose_old_server(&mut fleet);
         assert_eq!((serving(&fleet), count_shortages(&fleet)), (vec![22, 23], 0));
         fleet.report_health(23, Some("refused"));
@@ -107,9 +107,9 @@ fn replacement_waits_below_cluster_version_12_as_on_the_directors_of_that_releas
 
 #[test]
 fn pool_regains_its_quorum_at_the_raise_as_it_does_on_a_replica_that_loads_a_snapshot() {
-    let mut fleet = TestFleet::new(with_quorum(&[21, 22], 2, 1));
+    let mut fleet = TestFleet::new(with_quorum(&[21, 22], 3, 1));
     fleet.set_cluster_version(11);
-    fleet.apply_document(with_quorum(&[21, 23, 24], 2, 1));
+    fleet.apply_document(with_quorum(&[21, 23, 24], 3, 1));
     fleet.run_command(Command::Finalize { level: 12 });
     assert_eq!(State::from_parts(fleet.state.parts()).as_ref(), Ok(&fleet.state));
     assert_eq!(serving(&fleet), [21, 23, 24]);
