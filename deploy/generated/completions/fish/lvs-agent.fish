@@ -47,7 +47,7 @@ complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l name -d 'Th
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l roles -d 'What this machine does, if agent.toml does not say it yet: director, realserver, or both, separated by a comma' -r
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l address -d 'Where other machines reach this one. Unless agent.toml lists it, it replaces the first address there' -r
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l track-process -d 'Move the VIPs away from this machine while no process of this name runs. Adds it to `[track]` in agent.toml, with a check every 100 ms. May be repeated' -r
-complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l profile -d 'The timing profile, which sets `beat.profile` in agent.toml. `relaxed` suits virtual machines. Without it and without a timing in agent.toml, `join` takes the fleet\'s' -r -f -a "fast\t''
+complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand init" -l profile -d 'The timing profile, which sets `beat.profile` in agent.toml. Without it and without a timing in agent.toml, `init` chooses `relaxed` on a virtual machine, and `join` takes the fleet\'s' -r -f -a "fast\t''
 default\t''
 relaxed\t''
 wan\t''
@@ -63,7 +63,7 @@ complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l name -d 'Th
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l roles -d 'What this machine does, if agent.toml does not say it yet: director, realserver, or both, separated by a comma' -r
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l address -d 'Where other machines reach this one. Unless agent.toml lists it, it replaces the first address there' -r
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l track-process -d 'Move the VIPs away from this machine while no process of this name runs. Adds it to `[track]` in agent.toml, with a check every 100 ms. May be repeated' -r
-complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l profile -d 'The timing profile, which sets `beat.profile` in agent.toml. `relaxed` suits virtual machines. Without it and without a timing in agent.toml, `join` takes the fleet\'s' -r -f -a "fast\t''
+complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand join" -l profile -d 'The timing profile, which sets `beat.profile` in agent.toml. Without it and without a timing in agent.toml, `init` chooses `relaxed` on a virtual machine, and `join` takes the fleet\'s' -r -f -a "fast\t''
 default\t''
 relaxed\t''
 wan\t''
@@ -106,7 +106,7 @@ complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand doctor" -l config -d
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand doctor" -s h -l help -d 'Print help'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand recover; and not __fish_seen_subcommand_from inspect force-new-fleet help" -s h -l help -d 'Print help'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand recover; and not __fish_seen_subcommand_from inspect force-new-fleet help" -f -a "inspect" -d 'Show this node\'s Raft state, to find the surviving node with the newest log'
-complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand recover; and not __fish_seen_subcommand_from inspect force-new-fleet help" -f -a "force-new-fleet" -d 'Make this node the only member of its fleet, in a new epoch and with the addresses in agent.toml. All other nodes must be wiped and rejoin. This cannot be undone'
+complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand recover; and not __fish_seen_subcommand_from inspect force-new-fleet help" -f -a "force-new-fleet" -d 'Make this node the only member of its fleet, in a new epoch and with the addresses in agent.toml. First make sure that the other voters are stopped or powered off. All other nodes must rejoin. This cannot be undone'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand recover; and not __fish_seen_subcommand_from inspect force-new-fleet help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand recover; and __fish_seen_subcommand_from inspect" -l config -d 'The configuration file' -r -F
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand recover; and __fish_seen_subcommand_from inspect" -l insecure -d 'Run without TLS: anyone who can reach the port has full control of the fleet'
@@ -117,7 +117,7 @@ complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand recover; and __fish_
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand recover; and __fish_seen_subcommand_from force-new-fleet" -l insecure -d 'Run without TLS: anyone who can reach the port has full control of the fleet'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand recover; and __fish_seen_subcommand_from force-new-fleet" -s h -l help -d 'Print help'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand recover; and __fish_seen_subcommand_from help" -f -a "inspect" -d 'Show this node\'s Raft state, to find the surviving node with the newest log'
-complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand recover; and __fish_seen_subcommand_from help" -f -a "force-new-fleet" -d 'Make this node the only member of its fleet, in a new epoch and with the addresses in agent.toml. All other nodes must be wiped and rejoin. This cannot be undone'
+complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand recover; and __fish_seen_subcommand_from help" -f -a "force-new-fleet" -d 'Make this node the only member of its fleet, in a new epoch and with the addresses in agent.toml. First make sure that the other voters are stopped or powered off. All other nodes must rejoin. This cannot be undone'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand recover; and __fish_seen_subcommand_from help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand guard" -s h -l help -d 'Print help'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand help; and not __fish_seen_subcommand_from init join run scripts check-config reload hand-over check-scripts in-fleet leave withdraw doctor recover guard help" -f -a "init" -d 'Create a fleet with this machine as its first node'
@@ -136,4 +136,4 @@ complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand help; and not __fish
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand help; and not __fish_seen_subcommand_from init join run scripts check-config reload hand-over check-scripts in-fleet leave withdraw doctor recover guard help" -f -a "guard" -d 'Clean up after a crashed agent. Started by the agent'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand help; and not __fish_seen_subcommand_from init join run scripts check-config reload hand-over check-scripts in-fleet leave withdraw doctor recover guard help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand help; and __fish_seen_subcommand_from recover" -f -a "inspect" -d 'Show this node\'s Raft state, to find the surviving node with the newest log'
-complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand help; and __fish_seen_subcommand_from recover" -f -a "force-new-fleet" -d 'Make this node the only member of its fleet, in a new epoch and with the addresses in agent.toml. All other nodes must be wiped and rejoin. This cannot be undone'
+complete -c lvs-agent -n "__fish_lvs_agent_using_subcommand help; and __fish_seen_subcommand_from recover" -f -a "force-new-fleet" -d 'Make this node the only member of its fleet, in a new epoch and with the addresses in agent.toml. First make sure that the other voters are stopped or powered off. All other nodes must rejoin. This cannot be undone'
