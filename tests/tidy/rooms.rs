@@ -13,7 +13,7 @@ use source::{Files, Imports, find_imports};
 const MODULE_LAYERS: [(&str, &[&str]); 6] = [
     ("core", &[
         "lib", "notify", "change/trace", "change/auto_rollback", "change", "doctor", "service_registration",
-        "health/service_health", "health/data_path", "vrrp/trial_observer", "vip_engine",
+        "health/service_health", "health/data_path", "vrrp/trial_observer", "vrrp/address_prober", "vip_engine",
         "vrrp/hand_back_requests", "fleet/adaptive_quorum",
         "failover", "routed_vips", "kernel_target", "kernel_diff", "discovery",
         "failover/director_ranking", "health/probes", "failover/failback", "fleet", "fleet/peer_identity",

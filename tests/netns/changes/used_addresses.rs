@@ -23,7 +23,7 @@ fn start() -> Fleet {
 
 fn document(addresses: &str, keys: &str) -> String {
     format!(
-        "fleet: {{ name: {FLEET} }}\nvips: [{{ name: web, addresses: [{addresses}], interface: eth0, {keys} }}]\n"
+        "fleet: {{ name: {FLEET} }}\nvips: [{{ name: web, addresses: [{addresses}], interface: eth0, attach: responder, {keys} }}]\n"
     )
 }
 
@@ -52,7 +52,7 @@ fn address_of_another_host_or_of_a_gateway_needs_consent_in_every_command() {
     let host = HOST.1;
     let used = format!("{host} (used by ");
     assert_refused(&run(&format!("vip set web addresses=[{VIP},{FREE},{host}]")), &used);
-    let add = "vip add api interface=eth0 vrrp.vrid=52";
+    let add = "vip add api interface=eth0 attach=responder vrrp.vrid=52";
     assert_refused(&run(&format!("{add} addresses=[{host}] --yes --refuse-outage")), &used);
     assert_refused(&run(&format!("{add} addresses=[{GATEWAY}]")), "a director's gateway");
     let host_v6 = ipv6_address(host);
@@ -127,7 +127,7 @@ fn host_is_found_among_four_thousand_new_addresses() {
         let addresses = Vec::from_iter((1..=200).map(|last| format!("10.7.{number}.{last}")));
         let vrrp = format!("vrrp: {{ vrid: {} }}", number + 1);
         format!(
-            "- {{ name: g{number}, interface: eth0, addresses: [{}], {vrrp} }}\n",
+            "- {{ name: g{number}, interface: eth0, attach: responder, addresses: [{}], {vrrp} }}\n",
             addresses.join(", ")
         )
     };

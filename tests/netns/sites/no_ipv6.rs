@@ -13,13 +13,12 @@ use super::{TIMEOUT, output_of};
 const KERNEL_OPTION: &str = "ipv6.disable=1";
 const INNER_VIP: &str = "192.168.3.99";
 
-/// Runs the calling test again, in a virtual machine.
+/// Runs this module's test again, in a virtual machine.
 fn rerun_without_ipv6() {
-    let test = std::thread::current().name().expect("a test's thread has its name").to_owned();
     let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/vm/boot"))
         .args(["--virtual-time", "--append", KERNEL_OPTION])
         .arg(std::env::current_exe().expect("a running program has a file"))
-        .args(["--exact", &test])
+        .arg("sites::no_ipv6::")
         .output()
         .expect("the script starts");
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
