@@ -37,7 +37,8 @@ pub fn instructions_after_init(
 fn timing_note(profile: Profile) -> String {
     format!(
         "This is a virtual machine, so the fleet uses the timing profile `{}`, which tolerates short pauses.\n\
-         For faster failovers, set `profile = \"default\"` under `[beat]` in each agent.toml, and restart the agents.\n\n",
+         For faster failovers, set `profile = \"default\"` under an uncommented `[beat]` in each agent.toml,\n\
+         and restart the agents.\n\n",
         profile.name()
     )
 }
