@@ -6,6 +6,7 @@ use std::process::Command;
 use lvsmesh_tests::Fleet;
 use lvsmesh_tests::document::{FLEET, RS_1, VIP};
 use lvsmesh_tests::fleet::{Options, reference_lab};
+use lvsmesh_tests::pages::WebServer;
 use lvsmesh_tests::timing::{eventually, poll_until};
 
 use super::{TIMEOUT, output_of};
@@ -70,6 +71,7 @@ pools: [{{ name: web, check: none, real_servers: [{{ address: {}, port: 8080 }}]
 services: [{{ name: http, vip: web, port: 80, pool: web, forwarding: nat, gateway: inner }}]",
         RS_1.1
     );
+    let _server = WebServer::start(fleet.lab.node(RS_1.0), 8080);
     apply("", &nat);
     wait_for_output(RS_1.0, "ip route show table all", &format!("via {INNER_VIP}"), true);
     wait_for_output(&holder, "ip route", "198.51.100.0/24", false);
