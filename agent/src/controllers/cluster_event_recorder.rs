@@ -124,7 +124,8 @@ async fn run_event_recorder(monitor: &EventMonitor) {
                 Some((MonitoredComponent::scripts_of(&state.member(*id)?.name), reason.clone()?))
             }));
             let facts = partners.debounce_changes(raw_now(), &failing, recorded);
-            record_facts(fleet, facts.into_iter().map(|it| it.or_removal(&state)).collect()).await;
+            let facts = facts.into_iter().map(|it| state.distinguish_removal(it)).collect();
+            record_facts(fleet, facts).await;
         } else {
             (partners, script_failures) = Default::default();
         }

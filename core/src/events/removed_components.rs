@@ -1,28 +1,12 @@
 //! Distinguishes the removal of a failing component from its recovery. Both end the failure with the same kind of
 //! event, which resolves its alert.
 
-use super::{Event, Fact, Kind, MonitoredComponent};
+use super::{Event, Kind, MonitoredComponent};
 use crate::document::secrets::registry_name;
-use crate::model::{PoolSource, redacted};
-use crate::state::State;
-use crate::version::Feature;
+use crate::model::{Document, PoolSource, redacted};
 
-/// The `reason` of the event for a [`Fact::Removed`].
+/// The `reason` of the event for a [`super::Fact::Removed`].
 const REMOVED: &str = "removed";
-
-impl Fact {
-    /// Turns the recovery of a component that `state` no longer has into its removal.
-    #[must_use]
-    pub fn or_removal(self, state: &State) -> Self {
-        if let Self::Works(component) = &self
-            && state.allows(Feature::REMOVAL_EVENTS)
-            && !component.exists_in(state)
-        {
-            return Self::Removed(component.clone());
-        }
-        self
-    }
-}
 
 impl MonitoredComponent {
     /// Returns the component for the notify scripts of a node.
@@ -31,8 +15,12 @@ impl MonitoredComponent {
         Self::Target(format!("the scripts of {node}"))
     }
 
-    fn exists_in(&self, state: &State) -> bool {
-        let document = state.declared_document();
+    /// Whether a fleet with this document and these node names has the component.
+    pub(crate) fn exists<'a>(
+        &self,
+        document: &Document,
+        mut nodes: impl Iterator<Item = &'a str>,
+    ) -> bool {
         match self {
             Self::Source(pool) => {
                 document.pool(pool).is_some_and(|it| matches!(it.source, PoolSource::Discovery(_)))
@@ -42,9 +30,9 @@ impl MonitoredComponent {
             }
             Self::Target(name) => {
                 document.fleet.notifications.targets().any(|it| redacted(it) == *name)
-                    || state.members().any(|it| Self::scripts_of(&it.name) == *self)
+                    || nodes.any(|it| Self::scripts_of(it) == *self)
             }
-            Self::Replica(node) | Self::Tracked(node) => state.member_by_name(node).is_some(),
+            Self::Replica(node) | Self::Tracked(node) => nodes.any(|it| it == node),
             Self::Path(service) => document.services.iter().any(|it| it.name == *service),
             Self::Addresses(group) => document.vips.iter().any(|it| it.name == *group),
         }

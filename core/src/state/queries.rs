@@ -111,6 +111,19 @@ impl State {
         self.events.is_new_fact(fact, &self.members, self.document())
     }
 
+    /// Turns the recovery of a component that the fleet no longer has into its removal.
+    #[must_use]
+    pub fn distinguish_removal(&self, fact: Fact) -> Fact {
+        let nodes = self.members().map(|it| it.name.as_str());
+        if let Fact::Works(component) = &fact
+            && self.allows(Feature::REMOVAL_EVENTS)
+            && !component.exists(self.declared_document(), nodes)
+        {
+            return Fact::Removed(component.clone());
+        }
+        fact
+    }
+
     /// Returns a node's latest readiness report, if any.
     #[must_use]
     pub fn readiness(&self, id: NodeId) -> Option<&Readiness> {

@@ -245,7 +245,7 @@ fn failing_component_that_is_gone_is_reported_as_removed_from_cluster_version_12
     let end_failure = |fleet: &mut Fixture, partner: MonitoredComponent| {
         let failure = Fact::Fails { partner: partner.clone(), why: "refused".into() };
         fleet.apply_command(Command::Observed(vec![failure]));
-        let end = Fact::Works(partner).or_removal(&fleet.state);
+        let end = fleet.state.distinguish_removal(Fact::Works(partner));
         let text = fleet.apply_and_collect_events(1, Command::Observed(vec![end])).concat();
         assert!(fleet.state.events().reported_state().failing.is_empty());
         text
