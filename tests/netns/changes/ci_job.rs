@@ -58,7 +58,7 @@ fn harmful_edits_are_refused_or_undone() {
         (Harmful, "a mistyped address", &[("3.100", "3.110")]),
         (Harmful, "a truncated file", &[(GROUP, ""), ("  - { name: web", "#")]),
         (Harmful, "a director's own address", &[("3.100]", "3.100, 172.31.0.102]")]),
-        (Harmful, "another host's address", &[("3.100]", "3.100, 192.168.3.24]")]),
+        (Unforeseen, "another host's address", &[("3.100]", "3.100, 192.168.3.24]")]),
         (Unforeseen, "a route that drops the replies", &[(KEYS, "routes: [{ to: 192.168.3.10/32, blackhole: true }]")]),
         (Unforeseen, "a rule that drops the replies", &[(KEYS,
             "rules: [{ priority: 9, from: 192.168.3.100/32, table: 9 }], routes: [{ to: 0.0.0.0/0, blackhole: true, table: 9 }]")]),
