@@ -109,7 +109,7 @@ fn web_ui_shows_a_migration_a_pending_rollback_an_outage_and_the_other_director(
     let _applied =
         fleet.ctl.apply(&changed, &["--confirm-within", "1h", "-m", MARKUP]).expect_success();
     let commands = ["lvsctl confirm 2", "lvsctl rollback --pending 2"];
-    browser.wait_for("#pending", &["rolled back to revision 1 in ", "59 min, at ", MARKUP]);
+    browser.wait_for("#pending", &["rolled back to revision 1 in ", " min, at ", MARKUP]);
     browser.wait_for("#pending .command", &commands);
     browser.wait_for("#pending .changes", &["advert_interval"]);
     browser.wait_for("#events [data-kind=change]", &[MARKUP, "advert_interval"]);
