@@ -4,13 +4,11 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
 use lvsmesh_core::kernel_target::plan_node;
 use lvsmesh_core::model::{
-    Attach, Checksum, Coexist, Document, Fleet, NodeId, Pool, RealServer, Role, Service, SetName,
-    Vip, Vrrp, VrrpVersion,
+    Attach, Document, Fleet, NodeId, Pool, RealServer, Role, Service, SetName, Vip,
 };
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::address::Link;
@@ -36,38 +34,9 @@ pub(crate) fn ip(last: u8) -> IpAddr {
 
 pub(crate) fn reference_vip() -> Vip {
     Vip {
-        prefixes: BTreeMap::new(),
-        unnumbered: false,
-        probe: true,
-        labels: Vec::new(),
-        failover_set: Default::default(),
-        trial: false,
-        keep_prefix: false,
-        directors: Vec::new(),
-        routes: Vec::new(),
-        rules: Vec::new(),
-        name: "web".into(),
-        addresses: vec![ip(100)],
-        interface: "eth0".into(),
-        excluded: 0,
         attach: Attach::Address,
-        garp: lvsmesh_core::model::Garp::default(),
-        arbiters: Vec::new(),
         preference: vec!["lvs-1".into()],
-        vrrp: Vrrp {
-            virtual_mac: false,
-            interface: None,
-            sources: Vec::new(),
-            vrid: 51,
-            version: VrrpVersion::V2,
-            advert_interval: Duration::from_secs(1),
-            priority: 200,
-            auth: None,
-            checksum: Checksum::Pseudo,
-            coexist: Coexist::Yield,
-            peers: lvsmesh_core::model::Peers::Multicast,
-        },
-        routed: Default::default(),
+        ..Vip::new("web", "eth0", 51, vec![ip(100)])
     }
 }
 

@@ -30,10 +30,7 @@ use lvsmesh_agent::reconcile::{self, KERNEL_EVENT_CAPACITY, NodeReport, Reconcil
 use lvsmesh_core::command::{Apply, Candidate, Command};
 use lvsmesh_core::kernel_diff::{ServiceKey, Table};
 use lvsmesh_core::kernel_target::plan_node;
-use lvsmesh_core::model::{
-    Attach, Checksum, Coexist, Document, Fleet, NodeId, Pool, RealServer, Role, Service, Vip, Vrrp,
-    VrrpVersion,
-};
+use lvsmesh_core::model::{Attach, Document, Fleet, NodeId, Pool, RealServer, Role, Service, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::Linux;
 use lvsmesh_tests::link;
@@ -154,40 +151,7 @@ fn changed_service_index(options: &Options) -> u16 {
 }
 
 fn document_with_weight(options: &Options, weight: u32) -> Document {
-    let vip = Vip {
-        prefixes: std::collections::BTreeMap::new(),
-        unnumbered: false,
-        probe: true,
-        labels: Vec::new(),
-        failover_set: Default::default(),
-        trial: false,
-        keep_prefix: false,
-        directors: Vec::new(),
-        routes: Vec::new(),
-        rules: Vec::new(),
-        name: "web".into(),
-        addresses: vec![VIP.into()],
-        interface: "lo".into(),
-        excluded: 0,
-        attach: Attach::Address,
-        garp: lvsmesh_core::model::Garp::default(),
-        arbiters: Vec::new(),
-        preference: vec![],
-        vrrp: Vrrp {
-            virtual_mac: false,
-            interface: None,
-            sources: Vec::new(),
-            vrid: 51,
-            version: VrrpVersion::V2,
-            advert_interval: Duration::from_secs(1),
-            priority: 200,
-            auth: None,
-            checksum: Checksum::Pseudo,
-            coexist: Coexist::Yield,
-            peers: lvsmesh_core::model::Peers::Multicast,
-        },
-        routed: Default::default(),
-    };
+    let vip = Vip { attach: Attach::Address, ..Vip::new("web", "lo", 51, vec![VIP.into()]) };
     let mut document = Document {
         fleet: Fleet { name: "bench".into(), ..Fleet::default() },
         vips: vec![vip],

@@ -7,8 +7,8 @@ use lvsmesh_agent::raft::storage::{Disk, FIRST_INDEX, FIRST_TERM, LogStore, Memo
 use lvsmesh_core::command::{Apply, Candidate, Command, HealthChange, SlowStartStep};
 use lvsmesh_core::fleet::membership;
 use lvsmesh_core::model::{
-    Attach, Check, CheckKind, Checksum, Coexist, Document, Fleet, NewServers, NoQuorum, NodeId,
-    Persistence, Pool, RealServer, Role, Scheduler, Service, Sorry, Vip, Vrrp, VrrpVersion,
+    Attach, Check, CheckKind, Document, Fleet, NewServers, NoQuorum, NodeId, Persistence, Pool,
+    RealServer, Role, Scheduler, Service, Sorry, Vip,
 };
 use lvsmesh_core::state::State;
 use lvsmesh_proto::convert;
@@ -164,38 +164,9 @@ fn random_document(rng: &mut Rng) -> Document {
     Document {
         fleet: Fleet { name: FLEET_NAME.to_owned(), ..Fleet::default() },
         vips: vec![Vip {
-            prefixes: std::collections::BTreeMap::new(),
-            unnumbered: false,
-            probe: true,
-            labels: Vec::new(),
-            failover_set: Default::default(),
-            trial: false,
-            keep_prefix: false,
-            directors: Vec::new(),
-            routes: Vec::new(),
-            rules: Vec::new(),
-            name: "main".to_owned(),
-            addresses: vec![IpAddr::V4(Ipv4Addr::new(10, 0, 0, 100))],
-            interface: "eth0".to_owned(),
-            excluded: 0,
             attach: Attach::Address,
-            garp: lvsmesh_core::model::Garp::default(),
-            arbiters: Vec::new(),
             preference,
-            vrrp: Vrrp {
-                virtual_mac: false,
-                interface: None,
-                sources: Vec::new(),
-                vrid: 51,
-                version: VrrpVersion::V2,
-                advert_interval: Duration::from_secs(1),
-                priority: 200,
-                auth: None,
-                checksum: Checksum::Pseudo,
-                coexist: Coexist::Yield,
-                peers: lvsmesh_core::model::Peers::Multicast,
-            },
-            routed: Default::default(),
+            ..Vip::new("main", "eth0", 51, vec![IpAddr::V4(Ipv4Addr::new(10, 0, 0, 100))])
         }],
         pools: vec![
             Pool {

@@ -236,28 +236,8 @@ fn vip() -> impl Strategy<Value = Vip> {
                     vrrp.checksum = Checksum::Pseudo;
                     vrrp.advert_interval = vrrp.advert_interval.min(Duration::from_secs(40));
                 }
-                Vip {
-                    prefixes: std::collections::BTreeMap::new(),
-                    unnumbered: false,
-                    probe: true,
-                    labels: Vec::new(),
-                    failover_set: SetName::DEFAULT,
-                    directors: Vec::new(),
-                    trial: false,
-                    keep_prefix: false,
-                    routes: Vec::new(),
-                    rules: Vec::new(),
-                    routed: Routed::default(),
-                    name,
-                    excluded,
-                    addresses,
-                    interface,
-                    attach,
-                    preference,
-                    garp,
-                    vrrp,
-                    arbiters,
-                }
+                let defaults = Vip::new(&name, &interface, vrrp.vrid, addresses);
+                Vip { excluded, attach, preference, garp, vrrp, arbiters, ..defaults }
             },
         )
 }

@@ -319,41 +319,11 @@ fn real_server_with_port_0_is_exported_with_the_port_of_each_service() {
 }
 
 fn sample_vip_group() -> Vip {
-    let vrrp = lvsmesh_core::model::Vrrp {
-        virtual_mac: false,
-        interface: None,
-        sources: Vec::new(),
-        vrid: 51,
-        version: lvsmesh_core::model::VrrpVersion::V2,
-        advert_interval: std::time::Duration::from_secs(1),
-        priority: 100,
-        auth: Some(lvsmesh_core::model::Auth::Pass("a b#".into())),
-        checksum: lvsmesh_core::model::Checksum::default(),
-        coexist: lvsmesh_core::model::Coexist::default(),
-        peers: Peers::Multicast,
-    };
-    Vip {
-        prefixes: std::collections::BTreeMap::new(),
-        unnumbered: false,
-        probe: true,
-        labels: Vec::new(),
-        routes: Vec::new(),
-        rules: Vec::new(),
-        name: "web".into(),
-        addresses: vec!["192.168.3.100".parse().unwrap()],
-        interface: "eth0".into(),
-        excluded: 0,
-        attach: lvsmesh_core::model::Attach::default(),
-        garp: lvsmesh_core::model::Garp::default(),
-        arbiters: Vec::new(),
-        preference: vec!["lvs-1".into(), "lvs-2".into()],
-        vrrp,
-        routed: Default::default(),
-        failover_set: Default::default(),
-        trial: false,
-        keep_prefix: false,
-        directors: Vec::new(),
-    }
+    let mut vip = Vip::new("web", "eth0", 51, vec!["192.168.3.100".parse().unwrap()]);
+    vip.preference = vec!["lvs-1".into(), "lvs-2".into()];
+    vip.vrrp.priority = 100;
+    vip.vrrp.auth = Some(lvsmesh_core::model::Auth::Pass("a b#".into()));
+    vip
 }
 
 #[test]
