@@ -26,6 +26,7 @@ mod holder_preference;
 mod holdings;
 mod incremental;
 mod interfaces;
+pub mod ipvs_sysctls;
 mod ipvs_table;
 mod listen_addresses;
 mod local_discovery;
@@ -39,10 +40,8 @@ mod tests;
 mod weight_explanation;
 mod weights;
 
-pub use connection_expiry::EXPIRE_NODEST_CONN;
 pub use connection_expiry::{connection_expiry_warnings, expires_connections};
 pub use deployments::{UndrainOutlook, servers_still_needed};
-pub use director_settings::implied_sysctls;
 pub use directors_in_pools::{
     is_forwarded_to, missing_role_warnings, paused_sync_warning, undeclared_address_faults,
 };
@@ -63,6 +62,7 @@ pub use holder_preference::{preferred_directors_in, set_directors};
 pub use holdings::{Holdings, vip_group_of};
 pub use incremental::{Change, IncrementalPlanner};
 pub use interfaces::Interfaces;
+pub use ipvs_sysctls::{EXPIRE_NODEST_CONN, implied_sysctls};
 pub use listen_addresses::{
     ListenAddress, parse_socket, required_listen_addresses, socket_accepts,
 };

@@ -4,6 +4,7 @@
 mod man;
 mod reference;
 mod schema;
+mod sysctls;
 
 use std::fs;
 use std::io;
@@ -64,5 +65,15 @@ fn write_reference(root: &Path) -> io::Result<()> {
     for (name, preface, body) in pages {
         fs::write(directory.join(name), reference::render_page(preface, &body))?;
     }
+    update_sysctl_table(&directory.join("sysctls.md"))?;
     fs::write(directory.join("document.schema.json"), schema::render_schema())
+}
+
+fn update_sysctl_table(path: &Path) -> io::Result<()> {
+    let failure =
+        |cause: String| io::Error::other(format!("cannot update {}: {cause}", path.display()));
+    let page = fs::read_to_string(path).map_err(|error| failure(error.to_string()))?;
+    let page = sysctls::replace_table(&page)
+        .ok_or_else(|| failure("a marker of the generated table is missing".to_owned()))?;
+    fs::write(path, page)
 }

@@ -6,27 +6,22 @@
 
 use std::collections::BTreeSet;
 
-use super::director_settings::implied_sysctls;
 use super::document_index::DocumentIndex;
+use super::ipvs_sysctls::{
+    EXPIRE_NODEST_CONN, EXPIRE_QUIESCENT_TEMPLATE, fleet_sysctl, has_connections_without_profile,
+};
 use crate::model::{Document, OnFailure, Pool, PoolSource, Service, SysctlProfile};
 
-/// The name of the sysctl below `net/ipv4/vs/`.
-pub const EXPIRE_NODEST_CONN: &str = "expire_nodest_conn";
-
 /// Whether directors set [`EXPIRE_NODEST_CONN`] because the document says nothing about it.
-pub(super) fn expires_connections_by_default(document: &Document) -> bool {
-    let sysctls = &document.fleet.ipvs.sysctls;
-    sysctls.profile == SysctlProfile::Unset
-        && !sysctls.values.contains_key(EXPIRE_NODEST_CONN)
-        && document.services.iter().any(|service| !service.one_packet)
+fn expires_connections_by_default(document: &Document) -> bool {
+    has_connections_without_profile(document)
+        && !document.fleet.ipvs.sysctls.values.contains_key(EXPIRE_NODEST_CONN)
 }
 
 /// Whether directors end the connections of a real server that leaves the IPVS table. Otherwise those hang.
 #[must_use]
 pub fn expires_connections(document: &Document) -> bool {
-    expires_connections_by_default(document)
-        || document.fleet.ipvs.sysctls.effective().get(EXPIRE_NODEST_CONN) == Some(&1)
-        || implied_sysctls(document).iter().any(|(name, _)| *name == EXPIRE_NODEST_CONN)
+    fleet_sysctl(document, EXPIRE_NODEST_CONN) == Some(1)
 }
 
 /// Whether `service` removes a real server of `pool` as soon as it leaves its discovery source, instead of draining it.
@@ -43,7 +38,7 @@ pub(super) fn removes_unlisted_servers(
     !service.persistence.timeout.is_zero()
         && sysctls.profile == SysctlProfile::Unset
         && sysctls.values.get(EXPIRE_NODEST_CONN) != Some(&0)
-        && !sysctls.values.contains_key("expire_quiescent_template")
+        && !sysctls.values.contains_key(EXPIRE_QUIESCENT_TEMPLATE)
         && (pool.name != service.pool || pool.on_failure != OnFailure::Drain)
 }
 

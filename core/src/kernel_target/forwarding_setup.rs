@@ -34,7 +34,7 @@ use super::document_index::DocumentIndex;
 use super::holdings::GroupRoles;
 use crate::kernel_diff::forwarding::{GuePort, Paths, Route, Rule, TABLES, Tunnel, TunnelKind};
 use crate::kernel_diff::ip_forwarding::{Family, NatReplies};
-use crate::kernel_diff::{CONNTRACK_SYSCTL, RealServerConfig, Sysctl, Want};
+use crate::kernel_diff::{RealServerConfig, Sysctl, Want};
 use crate::model::{
     Document, Encapsulation, Forwarding, IpForward, MAIN_TABLE, Member, Pool, PortRange,
     RealServer, Service, TunnelChecksum, Vip,
@@ -142,8 +142,11 @@ pub(super) fn uses_nat<'a>(
 /// What a director needs to forward NAT connections.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NatSettings {
+    /// The sysctls other than those of IPVS.
     pub(super) sysctls: BTreeMap<Sysctl, Want>,
     pub(super) replies: NatReplies,
+    /// Whether one of the NAT services that the director may forward has `source_nat`.
+    pub(super) has_source_nat: bool,
 }
 
 /// Returns a director's settings for NAT. Standbys have them too, so they can take over immediately.
@@ -156,6 +159,7 @@ pub(super) fn nat_settings(
     let mut sysctls = BTreeMap::new();
     let (mut servers, mut gateways) = (BTreeSet::new(), BTreeSet::new());
     let mut outer_interfaces = BTreeSet::new();
+    let mut has_source_nat = false;
     for (index, service) in document.services.iter().enumerate() {
         let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
         let pools = || document_index.pool_and_sorry_pools(pool);
@@ -163,9 +167,7 @@ pub(super) fn nat_settings(
             continue;
         }
         let mut require = |name: String, value| sysctls.insert(Sysctl(name), Want::Exactly(value));
-        if service.source_nat {
-            require(CONNTRACK_SYSCTL.into(), 1);
-        }
+        has_source_nat |= service.source_nat;
         outer_interfaces.insert(vip.interface.clone());
         let gateway_group = service.gateway.as_ref().and_then(|name| document.vip(name));
         let families: BTreeSet<Family> = service.served(vip).map(Family::of).collect();
@@ -199,5 +201,5 @@ pub(super) fn nat_settings(
     }
     let replies =
         NatReplies { servers: Arc::new(servers), gateways, outer_interfaces, holder_routes };
-    NatSettings { sysctls, replies }
+    NatSettings { sysctls, replies, has_source_nat }
 }

@@ -2,13 +2,11 @@
 //!
 //! This happens after the choice of the active pool, so a suspect counts for no quorum and activates no sorry pool.
 
-use super::director_settings::implied_sysctls;
 use super::eligibility::Assessment;
+use super::ipvs_sysctls::{EXPIRE_QUIESCENT_TEMPLATE, fleet_sysctl};
 use crate::command::Verdict;
 use crate::model::{Document, Pool, RealServer, Scheduler, Service};
 use crate::state::State;
-
-const EXPIRE_QUIESCENT_TEMPLATE: &str = "expire_quiescent_template";
 
 /// Why a real server that would get new connections is suspect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +80,5 @@ const fn harm_of_zero_weight(scheduler: Scheduler, is_weighted: bool) -> Option<
 
 /// Whether the document makes persistent clients leave a real server with weight 0.
 fn expires_templates(document: &Document) -> bool {
-    document.fleet.ipvs.sysctls.effective().get(EXPIRE_QUIESCENT_TEMPLATE) == Some(&1)
-        || implied_sysctls(document).iter().any(|(name, _)| *name == EXPIRE_QUIESCENT_TEMPLATE)
+    fleet_sysctl(document, EXPIRE_QUIESCENT_TEMPLATE) == Some(1)
 }

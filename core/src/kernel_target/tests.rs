@@ -14,6 +14,7 @@ mod found_services;
 mod host;
 mod incremental_planning;
 mod ip_forwarding;
+mod ipvs_sysctls;
 mod kept_connections;
 mod listeners;
 mod new_servers;

@@ -20,12 +20,17 @@ fn files_below(root: &Path, directory: &Path) -> BTreeSet<PathBuf> {
 
 #[test]
 fn generated_files_are_current() {
+    let committed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let fresh = tempfile::tempdir().unwrap();
+    // Only one table of this page is generated.
+    let sysctls = "docs/reference/sysctls.md";
+    std::fs::create_dir_all(fresh.path().join("docs/reference")).unwrap();
+    std::fs::copy(committed.join(sysctls), fresh.path().join(sysctls)).unwrap();
+
     let mut pages = Command::new(env!("CARGO_BIN_EXE_pages"));
     let output = pages.arg("--reference").arg(fresh.path()).output().unwrap();
     assert!(output.status.success(), "{output:?}");
 
-    let committed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut files = files_below(fresh.path(), Path::new(""));
     assert!(files.contains(Path::new("docs/reference/lvsctl.md")), "{files:?}");
     // The page of a removed command must go too.
