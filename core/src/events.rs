@@ -19,7 +19,7 @@ pub use operator_messages::{ROLLBACK_REQUESTED, redact_operator_message};
 pub use outages::{Outage, Outages, Sighting};
 
 use crate::document::secrets::redact_urls;
-use crate::model::SetName;
+use crate::model::{SetName, keyword_enum};
 
 /// An entry in the fleet's event log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,205 +52,105 @@ pub struct Event {
     pub failover_set: String,
 }
 
-/// The type of an [`Event`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Kind {
-    /// Another director holds the VIPs.
-    #[default]
-    VipsMoved,
-    /// There is a leader, but no director can hold the VIPs.
-    VipsLost,
-    /// A real server fails its health check, or its agent cannot apply its network settings.
-    RealServerDown,
-    /// A real server has recovered.
-    RealServerUp,
-    /// Real servers were drained on request, so they get no new connections.
-    Drained,
-    /// A drain has ended.
-    Undrained,
-    /// A pool is below its quorum.
-    PoolShort,
-    /// A pool has regained its quorum.
-    PoolBack,
-    /// The agent reverted an external change to kernel state that it manages.
-    DriftRepaired,
-    /// The leader cannot reach a node.
-    NodeLost,
-    /// A node is reachable again.
-    NodeBack,
-    /// The fleet had no quorum of voters. Recorded when the quorum returns.
-    NoQuorum,
-    /// A node's certificate expires soon and has not been renewed.
-    CertificateEnds,
-    /// A change is awaiting confirmation and will be rolled back without it.
-    Pending,
-    /// An operator confirmed a change.
-    Confirmed,
-    /// A pending change was rolled back: by an operator, or because it was not confirmed or harmed the fleet's health.
-    TakenBack,
-    /// A director's health check results differ from the leader's.
-    DirectorsDisagree,
-    /// A director's health check results match the leader's again.
-    DirectorsAgree,
-    /// A pool's discovery source is stale or has never responded.
-    SourceFailed,
-    /// A pool's discovery source has recovered.
-    SourceBack,
-    /// Services cannot be published to a registry.
-    PublishingFailed,
-    /// Publishing to a registry has recovered.
-    PublishingBack,
-    /// A mail or a webhook cannot be delivered.
-    NotificationFailed,
-    /// Delivery to a notification target has recovered.
-    NotificationBack,
-    /// A director announces routed VIP groups with the best metric.
-    RouteReady,
-    /// A director announces routed VIP groups as a last resort.
-    RouteSpare,
-    /// A director does not announce routed VIP groups, or no BGP session exports them.
-    RouteWithdrawn,
-    /// A node's replicated state or log contradicts the leader's.
-    StateDiverged,
-    /// A diverged node matches the leader again, or was removed.
-    StateRepaired,
-    /// A drain or override that was made without a quorum was not committed.
-    LocalChangeDropped,
-    /// A tracked item fails on a director.
-    TrackingFailed,
-    /// All tracked items of a director pass again.
-    TrackingRecovered,
-    /// Connections or probes to a service do not complete.
-    PathFailed,
-    /// A service no longer has failing connections or probes.
-    PathRecovered,
-    /// A joining machine replaced the member of the same name.
-    NodeReplaced,
-    /// A health check that a hint started has failed, so the real server gets no new connections.
-    RealServerSuspect,
-    /// A suspect real server passes its health checks again.
-    RealServerCleared,
-    /// Another host uses an address of a held VIP group.
-    AddressConflict,
-    /// No other host uses the group's addresses any more.
-    AddressConflictEnded,
-    /// A director was drained on request.
-    DirectorDrained,
-    /// A director's drain has ended.
-    DirectorUndrained,
-    /// Another machine, or none, serves a VIP group on trial.
-    TrialVipMoved,
-    /// A director sees neither a leader nor a holder. That director sends the event itself, and it is never recorded.
-    HolderMissing,
-    /// That director sees one of them again.
-    HolderMissingEnded,
-}
+keyword_enum!(
+    /// The type of an [`Event`]. The names are stable across releases.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Kind {
+        /// Another director holds the VIPs.
+        #[default]
+        VipsMoved = "vips-moved",
+        /// There is a leader, but no director can hold the VIPs.
+        VipsLost = "vips-lost",
+        /// A real server fails its health check, or its agent cannot apply its network settings.
+        RealServerDown = "real-server-down",
+        /// A real server has recovered.
+        RealServerUp = "real-server-up",
+        /// Real servers were drained on request, so they get no new connections.
+        Drained = "drained",
+        /// A drain has ended.
+        Undrained = "undrained",
+        /// A pool is below its quorum.
+        PoolShort = "pool-short",
+        /// A pool has regained its quorum.
+        PoolBack = "pool-back",
+        /// The agent reverted an external change to kernel state that it manages.
+        DriftRepaired = "drift-repaired",
+        /// The leader cannot reach a node.
+        NodeLost = "node-lost",
+        /// A node is reachable again.
+        NodeBack = "node-back",
+        /// The fleet had no quorum of voters. Recorded when the quorum returns.
+        NoQuorum = "no-quorum",
+        /// A node's certificate expires soon and has not been renewed.
+        CertificateEnds = "certificate-ends",
+        /// A change is awaiting confirmation and will be rolled back without it.
+        Pending = "on-trial",
+        /// An operator confirmed a change.
+        Confirmed = "confirmed",
+        /// A pending change was rolled back: by an operator, or because it was not confirmed or harmed the fleet's
+        /// health.
+        TakenBack = "taken-back",
+        /// A director's health check results differ from the leader's.
+        DirectorsDisagree = "directors-disagree",
+        /// A director's health check results match the leader's again.
+        DirectorsAgree = "directors-agree",
+        /// A pool's discovery source is stale or has never responded.
+        SourceFailed = "source-failed",
+        /// A pool's discovery source has recovered.
+        SourceBack = "source-back",
+        /// Services cannot be published to a registry.
+        PublishingFailed = "publishing-failed",
+        /// Publishing to a registry has recovered.
+        PublishingBack = "publishing-back",
+        /// A mail or a webhook cannot be delivered.
+        NotificationFailed = "notification-failed",
+        /// Delivery to a notification target has recovered.
+        NotificationBack = "notification-back",
+        /// A director announces routed VIP groups with the best metric.
+        RouteReady = "route-ready",
+        /// A director announces routed VIP groups as a last resort.
+        RouteSpare = "route-spare",
+        /// A director does not announce routed VIP groups, or no BGP session exports them.
+        RouteWithdrawn = "route-withdrawn",
+        /// A node's replicated state or log contradicts the leader's.
+        StateDiverged = "state-diverged",
+        /// A diverged node matches the leader again, or was removed.
+        StateRepaired = "state-repaired",
+        /// A drain or override that was made without a quorum was not committed.
+        LocalChangeDropped = "change-dropped",
+        /// A tracked item fails on a director.
+        TrackingFailed = "tracking-failed",
+        /// All tracked items of a director pass again.
+        TrackingRecovered = "tracking-recovered",
+        /// Connections or probes to a service do not complete.
+        PathFailed = "path-failed",
+        /// A service no longer has failing connections or probes.
+        PathRecovered = "path-recovered",
+        /// A joining machine replaced the member of the same name.
+        NodeReplaced = "node-replaced",
+        /// A health check that a hint started has failed, so the real server gets no new connections.
+        RealServerSuspect = "real-server-suspect",
+        /// A suspect real server passes its health checks again.
+        RealServerCleared = "real-server-cleared",
+        /// Another host uses an address of a held VIP group.
+        AddressConflict = "address-conflict",
+        /// No other host uses the group's addresses any more.
+        AddressConflictEnded = "address-conflict-ended",
+        /// A director was drained on request.
+        DirectorDrained = "director-drained",
+        /// A director's drain has ended.
+        DirectorUndrained = "director-undrained",
+        /// Another machine, or none, serves a VIP group on trial.
+        TrialVipMoved = "trial-vip-moved",
+        /// A director sees neither a leader nor a holder. That director sends the event itself, and it is never
+        /// recorded.
+        HolderMissing = "holder-missing",
+        /// That director sees one of them again.
+        HolderMissingEnded = "holder-missing-ended",
+    }
+);
 
 impl Kind {
-    pub const ALL: [Self; 44] = [
-        Self::VipsMoved,
-        Self::VipsLost,
-        Self::RealServerDown,
-        Self::RealServerUp,
-        Self::Drained,
-        Self::Undrained,
-        Self::PoolShort,
-        Self::PoolBack,
-        Self::DriftRepaired,
-        Self::NodeLost,
-        Self::NodeBack,
-        Self::NoQuorum,
-        Self::CertificateEnds,
-        Self::Pending,
-        Self::Confirmed,
-        Self::TakenBack,
-        Self::DirectorsDisagree,
-        Self::DirectorsAgree,
-        Self::SourceFailed,
-        Self::SourceBack,
-        Self::PublishingFailed,
-        Self::PublishingBack,
-        Self::NotificationFailed,
-        Self::NotificationBack,
-        Self::RouteReady,
-        Self::RouteSpare,
-        Self::RouteWithdrawn,
-        Self::StateDiverged,
-        Self::StateRepaired,
-        Self::LocalChangeDropped,
-        Self::TrackingFailed,
-        Self::TrackingRecovered,
-        Self::PathFailed,
-        Self::PathRecovered,
-        Self::NodeReplaced,
-        Self::AddressConflict,
-        Self::AddressConflictEnded,
-        Self::RealServerSuspect,
-        Self::RealServerCleared,
-        Self::DirectorDrained,
-        Self::DirectorUndrained,
-        Self::TrialVipMoved,
-        Self::HolderMissing,
-        Self::HolderMissingEnded,
-    ];
-
-    /// Returns the kind's name, which is stable across releases.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::VipsMoved => "vips-moved",
-            Self::VipsLost => "vips-lost",
-            Self::RealServerDown => "real-server-down",
-            Self::RealServerUp => "real-server-up",
-            Self::Drained => "drained",
-            Self::Undrained => "undrained",
-            Self::PoolShort => "pool-short",
-            Self::PoolBack => "pool-back",
-            Self::DriftRepaired => "drift-repaired",
-            Self::NodeLost => "node-lost",
-            Self::NodeBack => "node-back",
-            Self::NoQuorum => "no-quorum",
-            Self::CertificateEnds => "certificate-ends",
-            Self::Pending => "on-trial",
-            Self::Confirmed => "confirmed",
-            Self::TakenBack => "taken-back",
-            Self::DirectorsDisagree => "directors-disagree",
-            Self::DirectorsAgree => "directors-agree",
-            Self::SourceFailed => "source-failed",
-            Self::SourceBack => "source-back",
-            Self::PublishingFailed => "publishing-failed",
-            Self::PublishingBack => "publishing-back",
-            Self::NotificationFailed => "notification-failed",
-            Self::NotificationBack => "notification-back",
-            Self::RouteReady => "route-ready",
-            Self::RouteSpare => "route-spare",
-            Self::RouteWithdrawn => "route-withdrawn",
-            Self::StateDiverged => "state-diverged",
-            Self::StateRepaired => "state-repaired",
-            Self::LocalChangeDropped => "change-dropped",
-            Self::TrackingFailed => "tracking-failed",
-            Self::TrackingRecovered => "tracking-recovered",
-            Self::PathFailed => "path-failed",
-            Self::PathRecovered => "path-recovered",
-            Self::NodeReplaced => "node-replaced",
-            Self::RealServerSuspect => "real-server-suspect",
-            Self::RealServerCleared => "real-server-cleared",
-            Self::AddressConflict => "address-conflict",
-            Self::AddressConflictEnded => "address-conflict-ended",
-            Self::DirectorDrained => "director-drained",
-            Self::DirectorUndrained => "director-undrained",
-            Self::TrialVipMoved => "trial-vip-moved",
-            Self::HolderMissing => "holder-missing",
-            Self::HolderMissingEnded => "holder-missing-ended",
-        }
-    }
-
-    /// Returns the kind with the given [`Self::name`].
-    #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.name() == name)
-    }
-
     /// Whether the kind is about a suspect real server. No notification is sent for such an event.
     #[must_use]
     pub const fn is_about_suspect(self) -> bool {

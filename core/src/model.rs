@@ -8,6 +8,7 @@ mod failover_set;
 mod forwarding;
 mod health_check;
 pub mod ipvs;
+mod keywords;
 mod nat_services;
 mod node;
 mod notifications;
@@ -33,6 +34,8 @@ pub use failover_set::{AllowedDirectors, SetName};
 pub use forwarding::*;
 pub use health_check::*;
 pub use ipvs::{Connections, IpForward, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts};
+pub(crate) use keywords::Keywords;
+pub use keywords::keyword_enum;
 pub use node::*;
 pub use notifications::*;
 pub use pool::*;
@@ -120,38 +123,23 @@ pub struct Fleet {
     pub publish: Vec<Publication>,
 }
 
-/// The policy for VIPs when no majority of voters is reachable.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum NoQuorum {
-    /// A VIP is held only under a lease, so without a quorum no director holds it.
-    #[default]
-    Strict,
-    /// A holder that loses the quorum keeps the VIPs as long as no other node claims them.
-    Sticky,
-    /// Like `Sticky`. In addition, a director without a quorum claims a VIP that no node answers for.
-    VrrpFallback,
-    /// `VrrpFallback` while at most two directors vote, otherwise `Strict`.
-    Auto,
-    /// `VrrpFallback` until the fleet has grown enough for `Strict`: see [`crate::state::State::no_quorum`].
-    Adaptive,
-}
-
-impl NoQuorum {
-    pub const ALL: [Self; 5] =
-        [Self::Strict, Self::Sticky, Self::VrrpFallback, Self::Auto, Self::Adaptive];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Strict => "strict",
-            Self::Sticky => "sticky",
-            Self::VrrpFallback => "vrrp-fallback",
-            Self::Auto => "auto",
-            Self::Adaptive => "adaptive",
-        }
+keyword_enum!(
+    /// The policy for VIPs when no majority of voters is reachable.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum NoQuorum {
+        /// A VIP is held only under a lease, so without a quorum no director holds it.
+        #[default]
+        Strict = "strict",
+        /// A holder that loses the quorum keeps the VIPs as long as no other node claims them.
+        Sticky = "sticky",
+        /// Like `Sticky`. In addition, a director without a quorum claims a VIP that no node answers for.
+        VrrpFallback = "vrrp-fallback",
+        /// `VrrpFallback` while at most two directors vote, otherwise `Strict`.
+        Auto = "auto",
+        /// `VrrpFallback` until the fleet has grown enough for `Strict`: see [`crate::state::State::no_quorum`].
+        Adaptive = "adaptive",
     }
-}
+);
 
 /// Whether a VIP group moves back to a preferred director that returns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

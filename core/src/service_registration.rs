@@ -52,7 +52,7 @@ impl FromStr for Entry {
         let (fleet, service, address, port) = match parts.as_slice() {
             ["lvsmesh", fleet, service, address] => (fleet, service, address, None),
             ["lvsmesh", fleet, service, address, protocol, port] => {
-                let protocol = Protocol::ALL.into_iter().find(|it| it.name() == *protocol);
+                let protocol = Protocol::named(protocol);
                 let port = protocol.zip(port.parse().ok()).ok_or(Foreign)?;
                 (fleet, service, address, Some(port))
             }

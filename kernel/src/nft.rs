@@ -197,7 +197,7 @@ fn parse_rule(expressions: &[Value]) -> Option<MarkRule> {
     let addresses: Option<BTreeSet<IpAddr>> =
         addresses.iter().map(|address| address.as_str()?.parse().ok()).collect();
     let (protocol, field, ports) = parse_match(ports)?;
-    let protocol = Protocol::ALL.into_iter().find(|known| known.name() == protocol)?;
+    let protocol = Protocol::named(protocol)?;
     if field != "dport" {
         return None;
     }

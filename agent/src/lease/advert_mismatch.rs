@@ -4,47 +4,26 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use lvsmesh_core::model::keyword_enum;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::Mismatch;
 
-/// Why a received VRRP advert is invalid or does not match the group's configuration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Reason {
-    /// The length, version, type or checksum is invalid.
-    Malformed,
-    /// The TTL is not 255, so the advert was routed or forged off-link.
-    Ttl,
-    Version,
-    /// The password differs, or only one side has one.
-    Authentication,
-    /// The advert interval differs (version 2 only).
-    Interval,
-    Addresses,
-}
-
-impl Reason {
-    pub(crate) const ALL: [Self; 6] = [
-        Self::Malformed,
-        Self::Ttl,
-        Self::Version,
-        Self::Authentication,
-        Self::Interval,
-        Self::Addresses,
-    ];
-
-    /// Returns the metric label for this reason.
-    #[must_use]
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Malformed => "malformed",
-            Self::Ttl => "ttl",
-            Self::Version => "version",
-            Self::Authentication => "authentication",
-            Self::Interval => "interval",
-            Self::Addresses => "addresses",
-        }
+keyword_enum!(
+    /// Why a received VRRP advert is invalid or does not match the group's configuration. The names are metric labels.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub(crate) enum Reason {
+        /// The length, version, type or checksum is invalid.
+        Malformed = "malformed",
+        /// The TTL is not 255, so the advert was routed or forged off-link.
+        Ttl = "ttl",
+        Version = "version",
+        /// The password differs, or only one side has one.
+        Authentication = "authentication",
+        /// The advert interval differs (version 2 only).
+        Interval = "interval",
+        Addresses = "addresses",
     }
-}
+);
 
 impl From<Mismatch> for Reason {
     fn from(mismatch: Mismatch) -> Self {

@@ -2,25 +2,19 @@
 
 use std::fmt;
 
-/// An OpenTelemetry signal type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Signal {
-    Traces,
-    Metrics,
-    Logs,
-}
+use lvsmesh_core::model::keyword_enum;
+
+keyword_enum!(
+    /// An OpenTelemetry signal type. The names are used in URLs, labels and messages.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Signal {
+        Traces = "traces",
+        Metrics = "metrics",
+        Logs = "logs",
+    }
+);
 
 impl Signal {
-    /// Returns the signal's name as used in URLs, labels and messages.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Traces => "traces",
-            Self::Metrics => "metrics",
-            Self::Logs => "logs",
-        }
-    }
-
     /// Returns the signal's name as used in environment variable names.
     pub(super) const fn env_name(self) -> &'static str {
         match self {

@@ -1,53 +1,42 @@
 //! Directors' reports on their routes to routed VIP groups.
 
-/// How a director announces a VIP group, ordered from worst to best.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Announcement {
-    /// Not announced.
-    #[default]
-    Withdrawn,
-    /// Announced as a backup route, which the router uses only if no director is ready.
-    Spare,
-    /// Announced with the best metric.
-    Ready,
-}
+use crate::model::keyword_enum;
 
-impl Announcement {
-    pub const ALL: [Self; 3] = [Self::Withdrawn, Self::Spare, Self::Ready];
-
-    /// Returns the stable name used in output.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Withdrawn => "withdrawn",
-            Self::Spare => "spare",
-            Self::Ready => "ready",
-        }
+keyword_enum!(
+    /// How a director announces a VIP group, ordered from worst to best. The names appear in output, and are stable.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Announcement {
+        /// Not announced.
+        #[default]
+        Withdrawn = "withdrawn",
+        /// Announced as a backup route, which the router uses only if no director is ready.
+        Spare = "spare",
+        /// Announced with the best metric.
+        Ready = "ready",
     }
-}
+);
 
-/// Whether the routing daemon exports the announcement to a router.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Export {
-    /// Export was not checked, because `agent.toml` configures no routing daemon or the announcement is too recent.
-    #[default]
-    Unchecked,
-    /// The daemon's control socket cannot be read.
-    Unknown,
-    /// At least one established BGP session exports the route.
-    Yes,
-    /// No session exports the route.
-    No,
-    /// No session exports the group's IPv6 addresses.
-    OnlyIpv4,
-    /// No session exports the group's IPv4 addresses.
-    OnlyIpv6,
-}
+keyword_enum!(
+    /// Whether the routing daemon exports the announcement to a router. The names appear in output, and are stable.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub enum Export {
+        /// Export was not checked, because `agent.toml` configures no routing daemon or the announcement is too recent.
+        #[default]
+        Unchecked = "unchecked",
+        /// The daemon's control socket cannot be read.
+        Unknown = "unknown",
+        /// At least one established BGP session exports the route.
+        Yes = "yes",
+        /// No session exports the route.
+        No = "no",
+        /// No session exports the group's IPv6 addresses.
+        OnlyIpv4 = "ipv4-only",
+        /// No session exports the group's IPv4 addresses.
+        OnlyIpv6 = "ipv6-only",
+    }
+);
 
 impl Export {
-    pub const ALL: [Self; 6] =
-        [Self::Unchecked, Self::Unknown, Self::Yes, Self::No, Self::OnlyIpv4, Self::OnlyIpv6];
-
     /// Combines the IPv4 and IPv6 export states of a dual-stack group.
     #[must_use]
     pub const fn of_both(ipv4: Self, ipv6: Self) -> Self {
@@ -71,19 +60,6 @@ impl Export {
                 Some("no BGP session exports its IPv4 addresses; IPv6 is still announced")
             }
             Self::Unchecked | Self::Unknown | Self::Yes => None,
-        }
-    }
-
-    /// Returns the stable name used in output.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Unchecked => "unchecked",
-            Self::Unknown => "unknown",
-            Self::Yes => "yes",
-            Self::No => "no",
-            Self::OnlyIpv4 => "ipv4-only",
-            Self::OnlyIpv6 => "ipv6-only",
         }
     }
 }

@@ -15,7 +15,7 @@ use std::ops::RangeInclusive;
 use super::warnings::Warnings;
 use crate::document::reading::{At, Faults, list, nearest, string};
 use crate::document::{Fault, Value};
-use crate::model::RealServer;
+use crate::model::{RealServer, keyword_enum};
 
 /// Maximum number of real servers in one file, which is more than a fleet document can list.
 const MAX_REAL_SERVERS: usize = 500_000;
@@ -126,30 +126,21 @@ impl TargetList {
     }
 }
 
-/// A key of a target group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GroupKey {
-    Targets,
-    Labels,
-    Weight,
-}
+keyword_enum!(
+    /// A key of a target group.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum GroupKey {
+        Targets = "targets",
+        Labels = "labels",
+        Weight = "weight",
+    }
+);
 
 impl GroupKey {
-    const ALL: [Self; 3] = [Self::Targets, Self::Labels, Self::Weight];
-
     /// Returns the key that `spelling` names, or is a slight misspelling of.
     #[must_use]
     pub fn nearest(spelling: &str) -> Option<Self> {
-        let named = |name: &str| Self::ALL.into_iter().find(|key| key.name() == name);
-        named(spelling).or_else(|| named(nearest(spelling, Self::ALL.map(Self::name))?))
-    }
-
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Targets => "targets",
-            Self::Labels => "labels",
-            Self::Weight => "weight",
-        }
+        Self::named(spelling).or_else(|| Self::named(nearest(spelling, Self::ALL.map(Self::name))?))
     }
 }
 

@@ -2,28 +2,20 @@
 
 use std::fmt;
 
-/// The severity of a finding, worst first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Severity {
-    /// The problem stops lvsmesh from working.
-    Fault,
-    /// The problem may cause trouble later or in some situations.
-    Warning,
-    /// Worth knowing, but the machine is healthy.
-    Note,
-}
+use crate::model::keyword_enum;
 
-impl Severity {
-    /// Returns the name used in output.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Fault => "fault",
-            Self::Warning => "warning",
-            Self::Note => "note",
-        }
+keyword_enum!(
+    /// The severity of a finding, worst first.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Severity {
+        /// The problem stops lvsmesh from working.
+        Fault = "fault",
+        /// The problem may cause trouble later or in some situations.
+        Warning = "warning",
+        /// Worth knowing, but the machine is healthy.
+        Note = "note",
     }
-}
+);
 
 macro_rules! checks {
     ($($(#[$about:meta])* $check:ident $name:literal,)*) => {

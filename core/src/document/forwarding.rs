@@ -1,15 +1,15 @@
 //! The `forwarding` and `tunnel` keys of a service or a real server.
 
 use super::grammar::limits::PORT;
-use super::grammar::{At, Faults, Keywords, Map, Object, Value, number, write_object};
+use super::grammar::{At, Faults, Map, Object, Value, number, write_object};
 use crate::document::grammar::{Key, Kind, literal};
-use crate::model::{Encapsulation, Forwarding, TunnelChecksum};
+use crate::model::{Encapsulation, Forwarding, Keywords, TunnelChecksum};
 
 #[rustfmt::skip]
 pub(crate) const TUNNEL: Object = Object { name: "Tunnel", planned: &[], keys: &[
     Key::new("kind", Kind::Word(&TUNNEL_KIND), "Encapsulation").defaults_to(literal!("ipip")),
     Key::new("port", Kind::Number(&PORT), "UDP port on the real servers").default("required with `gue`"),
-    Key::new("checksum", Kind::Word(&TUNNEL_CHECKSUM),
+    Key::new("checksum", Kind::Word(&TunnelChecksum::KEYWORDS),
         "Tunnel checksum mode for `gue` and `gre`; `remcsum` is only for `gue`. GUE to IPv6 real servers needs \
         `csum`")
         .defaults_to(literal!("none")),
@@ -30,9 +30,6 @@ pub(crate) const TUNNEL_KIND: Keywords<Encapsulation> = Keywords {
     ],
     name: Encapsulation::name,
 };
-
-pub(crate) const TUNNEL_CHECKSUM: Keywords<TunnelChecksum> =
-    Keywords { noun: "tunnel checksum", all: &TunnelChecksum::ALL, name: TunnelChecksum::name };
 
 /// Reads the `forwarding` and `tunnel` keys.
 pub(super) fn read(map: &mut Map<'_, '_>) -> Option<Forwarding> {
@@ -55,8 +52,8 @@ fn read_tunnel(at: At<'_>, faults: &mut Faults) -> Encapsulation {
     let mut map = Map::open(at, &TUNNEL, faults);
     let kind = map.optional_keyword("kind", &TUNNEL_KIND).unwrap_or_default();
     let port = map.optional("port", number(&PORT));
-    let (has_checksum, checksum) =
-        (map.contains_key("checksum"), map.optional_keyword("checksum", &TUNNEL_CHECKSUM));
+    let has_checksum = map.contains_key("checksum");
+    let checksum = map.optional_keyword("checksum", &TunnelChecksum::KEYWORDS);
     let checksum = checksum.unwrap_or_default();
     if !matches!(kind, Encapsulation::Gue { .. }) && port.is_some() {
         map.reject_key("port", &format!("{} has no port", kind.name()), "remove it");

@@ -15,6 +15,7 @@ mod validation_rules;
 mod value;
 mod write;
 
+pub(super) use crate::model::Keywords;
 pub(super) use change_summary_line::REAL_SERVER_PREFIX;
 pub use change_summary_line::{Change, Detail, Effect};
 pub(super) use compare::{
@@ -24,8 +25,8 @@ pub(super) use default_values::{Literal, literal};
 pub use object_declarations::{Key, Kind, Object};
 pub use read::{At, Map, boolean, list, string};
 pub(super) use read::{
-    Keywords, PLACEHOLDER_ADDRESS, address, duration, integer, network, non_empty, number,
-    read_keyword, read_range, report_wrong_type, spelling_hint,
+    PLACEHOLDER_ADDRESS, address, duration, integer, network, non_empty, number, read_keyword,
+    read_range, report_wrong_type, spelling_hint,
 };
 pub use validation_error::{Fault, Faults, FirstFaults, nearest};
 pub(super) use validation_rules::{

@@ -12,26 +12,26 @@ use std::time::Duration;
 use super::discovery::validate_file_path;
 use super::grammar::limits::{INTERVAL, MARK, PORT};
 use super::grammar::{
-    At, Difference, Faults, Findings, Keywords, Map, Value, format_list, network, number,
-    read_keyword, string, write_list,
+    At, Difference, Faults, Findings, Map, Value, format_list, network, number, read_keyword,
+    string, write_list,
 };
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
-use crate::model::{By, Check, CheckKind, Through};
+use crate::model::{By, Check, CheckKind, Method, RecordType, Through};
 
 settings! {
     CHECK, SETTINGS: Check { kind = CheckKind::Tcp, only, source, page, command, file, lookup, exchange }
-    Key::new("kind", Kind::Word(&CHECK_KIND), "Type of health check").required();
+    Key::new("kind", Kind::Word(&CheckKind::KEYWORDS), "Type of health check").required();
     Key::new("port", Kind::Number(&PORT), "Port to probe; not for `ping` and `file`").default("the real server's")
         => port;
     Key::new("only", Kind::List(&Kind::Text("`ADDRESS:PORT`")), "The real servers that this check applies to")
         .up_to(100_000)
         .default("all");
-    Key::new("through", Kind::Word(&THROUGH),
+    Key::new("through", Kind::Word(&Through::KEYWORDS),
         "`vip` sends the probe to the VIP on the real server, like client traffic. Only for connection-based checks; \
         not with `forwarding: nat`").defaults_to(literal!("address")) => through.omit_default();
-    Key::new("by", Kind::Word(&BY), "Where the check runs; not for `ping`")
+    Key::new("by", Kind::Word(&By::KEYWORDS), "Where the check runs; not for `ping`")
         .defaults_to(literal!("director")) => by.omit_default();
     Key::new("source", Kind::Text("network or address"),
         "Network that selects the probes' source address from `checks.source_addresses` or `addresses` in the \
@@ -56,7 +56,7 @@ settings! {
         "`tls`, `https`, `grpcs`: verify the certificate for `host` against the system's CAs")
         .defaults_to(literal!(true)) => verify.write_if(|it| it.kind.is_encrypted());
     Key::new("path", Kind::Text("path"), "`http`, `https`: path and query. Characters such as `<` are sent percent-encoded").defaults_to(literal!("/"));
-    Key::new("method", Kind::Word(&http_get::METHOD), "`http`, `https`: request method").defaults_to(literal!("get"));
+    Key::new("method", Kind::Word(&Method::KEYWORDS), "`http`, `https`: request method").defaults_to(literal!("get"));
     Key::new("http2", Kind::Boolean, "`http`, `https`: require HTTP/2").defaults_to(literal!(false));
     Key::new("headers", Kind::List(&Kind::Map(&headers::HEADER)), "`http`, `https`: up to 16 request headers")
         .up_to(16);
@@ -76,7 +76,7 @@ settings! {
         "`file`: file to read. The check passes if the file is missing or contains 0").default("required with `file`");
     Key::new("name", Kind::Text("DNS name"),
         "`dns`: name to query. An authoritative server refuses `.`; use one of its zones").defaults_to(literal!("."));
-    Key::new("record", Kind::Word(&dns::RECORD), "`dns`: record type").defaults_to(literal!("soa"));
+    Key::new("record", Kind::Word(&RecordType::KEYWORDS), "`dns`: record type").defaults_to(literal!("soa"));
     Key::new("helo", Kind::Text("host name"), "`smtp`: name in `HELO`").default("the director's address") => helo;
     Key::new("payload", Kind::Text("text, or hex such as `'0x0a1b'`"), "`udp`: datagram to send")
         .default("a line feed");
@@ -85,17 +85,7 @@ settings! {
     Key::new("service", Kind::Text("name"), "`grpc`, `grpcs`: service to check").default("the whole server") => service;
 }
 
-enum_fields!(Through: THROUGH, By: BY);
-
-pub(crate) const CHECK_KIND: Keywords<CheckKind> =
-    Keywords { noun: "check", all: &CheckKind::ALL, name: CheckKind::name };
-
-/// Values of `through`, which selects the network path of a probe.
-pub(crate) const THROUGH: Keywords<Through> =
-    Keywords { noun: "probe path", all: &Through::ALL, name: Through::name };
-
-/// Values of `by`, which selects the node that sends a probe.
-pub(crate) const BY: Keywords<By> = Keywords { noun: "prober", all: &By::ALL, name: By::name };
+enum_fields!(Through: Through::KEYWORDS, By: By::KEYWORDS);
 
 /// Decides whether a kind of health check accepts a given key.
 type KindPredicate = fn(CheckKind) -> bool;
@@ -169,7 +159,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Check {
 fn read_check_without_fall(at: At<'_>, faults: &mut Faults) -> Check {
     let mut map = Map::open(at, &CHECK, faults);
     let parsed_kind =
-        map.required("kind", |at, faults| read_keyword(at, faults, &CHECK_KIND)).flatten();
+        map.required("kind", |at, faults| read_keyword(at, faults, &CheckKind::KEYWORDS)).flatten();
     let kind = parsed_kind.unwrap_or(CheckKind::Tcp);
     if parsed_kind.is_some() {
         reject_keys_of_other_kinds(&mut map, kind);

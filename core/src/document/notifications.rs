@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::discovery::{validate_file_path, validate_http_endpoint};
 use super::grammar::{
-    At, Difference, Faults, Findings, Keywords, Map, Object, Value, boolean, format_list, list,
+    At, Difference, Faults, Findings, Map, Object, Value, boolean, format_list, list,
     optional_clause, string, write_list, write_object,
 };
 use crate::document::grammar::keys;
@@ -30,7 +30,7 @@ settings! {
     Key::new("from", Kind::Text("mail address"), "Sender").required() => from;
     Key::new("server", Kind::Text("`HOST` or `HOST:PORT`"),
         "SMTP server. The default port is 25, 587 with `starttls`, and 465 with `tls`").required();
-    Key::new("tls", Kind::Word(&TLS), "Encryption. `starttls` never falls back to plain text")
+    Key::new("tls", Kind::Word(&MailTls::KEYWORDS), "Encryption. `starttls` never falls back to plain text")
         .defaults_to(literal!("none")) => tls;
     keys::VERIFY => verify.write_if(|it| it.tls != MailTls::None);
     Key::new("user", Kind::Text("1 to 255 bytes"), "SMTP user name. Requires TLS") => user;
@@ -40,7 +40,7 @@ settings! {
         .defaults_to(literal!("30s")) => timeout;
 }
 
-enum_fields!(MailTls: TLS);
+enum_fields!(MailTls: MailTls::KEYWORDS);
 
 #[rustfmt::skip]
 pub(crate) const WEBHOOK: Object = Object { name: "Webhook", planned: &[], keys: &[
@@ -48,17 +48,11 @@ pub(crate) const WEBHOOK: Object = Object { name: "Webhook", planned: &[], keys:
     keys::TOKEN_FILE,
     keys::VERIFY,
     Key::new("url_file", Kind::SecretFile, "File containing the webhook URL, read before each request. Use it instead of `url` if the URL contains a secret"),
-    Key::new("format", Kind::Word(&FORMATS), "Payload format").defaults_to(literal!("json")),
+    Key::new("format", Kind::Word(&WebhookFormat::KEYWORDS), "Payload format").defaults_to(literal!("json")),
     keys::CA_FILE,
     keys::CERT_FILE,
     keys::KEY_FILE,
 ] };
-
-pub(crate) const TLS: Keywords<MailTls> =
-    Keywords { noun: "TLS mode", all: &MailTls::ALL, name: MailTls::name };
-
-pub(crate) const FORMATS: Keywords<WebhookFormat> =
-    Keywords { noun: "webhook format", all: &WebhookFormat::ALL, name: WebhookFormat::name };
 
 const SMTP_TIMEOUT: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(300);
 
@@ -86,8 +80,8 @@ fn read_webhook(at: At<'_>, faults: &mut Faults) -> Webhook {
     let mut map = Map::open(at, &WEBHOOK, faults);
     let (token_file, verify) =
         (map.optional("token_file", string), map.optional("verify", boolean).unwrap_or(true));
-    let (tls, format) =
-        (tls::read(&mut map), map.optional_keyword("format", &FORMATS).unwrap_or_default());
+    let tls = tls::read(&mut map);
+    let format = map.optional_keyword("format", &WebhookFormat::KEYWORDS).unwrap_or_default();
     let Some(file) = map.optional("url_file", string) else {
         let url = WebhookUrl::Inline(map.required("url", string).unwrap_or_default());
         return Webhook { url, token_file, verify, tls, format };

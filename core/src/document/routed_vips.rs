@@ -5,9 +5,7 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::grammar::{
-    At, Difference, Fault, Faults, Findings, Key, Keywords, Kind, Map, Value, literal,
-};
+use super::grammar::{At, Difference, Fault, Faults, Findings, Key, Kind, Map, Value, literal};
 use super::ipvs::reject_backup_only;
 use super::vip::{VIP, format_directors};
 use crate::document::grammar::scalars::enum_fields;
@@ -22,7 +20,7 @@ settings! {
     Key::new("directors", Kind::List(&Kind::Name), "Directors that announce the group. They need not be voters")
         .up_to(1000)
         .default("all") => directors.omit_default();
-    Key::new("unserved", Kind::Word(&UNSERVED),
+    Key::new("unserved", Kind::Word(&Unserved::KEYWORDS),
         "What happens to a VIP when no real server is serving it. Use `withdraw` if another site also announces the \
         VIP").defaults_to(literal!("announce")) => unserved;
     Key::new("warm_up", Kind::Duration(&WARM_UP),
@@ -30,10 +28,7 @@ settings! {
         .default("30s with `sync`, else 0s") => warm_up;
 }
 
-enum_fields!(Unserved: UNSERVED);
-
-const UNSERVED: Keywords<Unserved> =
-    Keywords { noun: "policy", all: &Unserved::ALL, name: Unserved::name };
+enum_fields!(Unserved: Unserved::KEYWORDS);
 
 const WARM_UP: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3600);
 

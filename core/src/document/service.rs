@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use super::grammar::limits::{MARK, PORT_OR_ALL};
 use super::grammar::{
-    At, Difference, Faults, Findings, Keywords, Map, Value, address, read_keyword, string,
+    At, Difference, Faults, Findings, Map, Value, address, read_keyword, string,
     validate_unique_names, write_duration, write_list,
 };
 use super::pool::check_path;
@@ -20,8 +20,8 @@ use super::{forwarding, grammar};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
 use crate::model::{
-    Connections, Document, Encapsulation, Forwarding, Ipvs, Listen, Persistence, Pool, PoolSource,
-    Scheduler, SchedulerFlag, Service, Through, TunnelChecksum,
+    Connections, Document, Encapsulation, Engine, Forwarding, Ipvs, Listen, Persistence, Pool,
+    PoolSource, Protocol, Scheduler, SchedulerFlag, Service, Through, TunnelChecksum,
 };
 use references::References;
 
@@ -37,15 +37,15 @@ settings! {
         addresses").up_to(255).default("all");
     Key::new("port", Kind::Number(&PORT_OR_ALL), "Port to listen on. 0 matches all ports and requires `persistence`")
         .default("required, or `fwmark`");
-    Key::new("protocol", Kind::Word(&listen::PROTOCOL), "Protocol").defaults_to(literal!("tcp"));
+    Key::new("protocol", Kind::Word(&Protocol::KEYWORDS), "Protocol").defaults_to(literal!("tcp"));
     Key::new("fwmark", Kind::Number(&MARK), "Match packets with this firewall mark instead of a port");
     Key::new("ports", Kind::List(&Kind::Range),
         "With `fwmark`: up to 64 ports or ranges that the directors mark. If omitted, your own firewall rules must set \
         the mark").up_to(64);
-    Key::new("scheduler", Kind::Word(&SCHEDULER),
+    Key::new("scheduler", Kind::Word(&Scheduler::KEYWORDS),
         "IPVS scheduler").defaults_to(literal!("wlc"))
         .in_files("`mh` with `mh-port` where hashing keeps the connections, otherwise `wlc`");
-    Key::new("flags", Kind::List(&Kind::Word(&FLAG)), "Scheduler flags").up_to(7);
+    Key::new("flags", Kind::List(&Kind::Word(&SchedulerFlag::KEYWORDS)), "Scheduler flags").up_to(7);
     Key::new("one_packet", Kind::Boolean, "One-packet scheduling, for UDP and `fwmark`").defaults_to(literal!(false))
         => one_packet.omit_default();
     Key::new("forwarding", Kind::Word(&forwarding::FORWARDING), "Direct routing, NAT or tunnelling")
@@ -64,19 +64,13 @@ settings! {
     Key::new("persistence_prefix", Kind::Number(&persistence::PERSISTENCE_PREFIX),
         "With `persistence`: IPv6 clients with the same prefix of this length share a real server")
         .defaults_to(literal!(128));
-    Key::new("persistence_engine", Kind::Word(&persistence::ENGINE), "Persist by SIP Call-ID; UDP only");
+    Key::new("persistence_engine", Kind::Word(&Engine::KEYWORDS), "Persist by SIP Call-ID; UDP only");
     Key::new("pool", Kind::Name, "Its pool").required() => pool;
     Key::new("probe", Kind::Boolean, "Another director sends a TCP SYN through IPVS every 15 s. A failure is only \
         reported").defaults_to(literal!(true)) => probe.omit_default();
     Key::new("passive_check", Kind::Boolean, "Reports real servers whose new TCP connections do not complete, or \
         whose agent finds no listening socket").defaults_to(literal!(true)) => passive_check.omit_default();
 }
-
-pub(crate) const SCHEDULER: Keywords<Scheduler> =
-    Keywords { noun: "scheduler", all: &Scheduler::ALL, name: Scheduler::name };
-
-pub(crate) const FLAG: Keywords<SchedulerFlag> =
-    Keywords { noun: "scheduler flag", all: &SchedulerFlag::ALL, name: SchedulerFlag::name };
 
 /// Reads a service. The fleet's IPVS settings and the kind of its VIP group decide its default scheduler.
 pub(super) fn read(
@@ -91,8 +85,8 @@ pub(super) fn read(
     let addresses = map.list("addresses", address);
     let listen = listen::read(&mut map);
     let has_scheduler = map.contains_key("scheduler");
-    let scheduler = map.optional_keyword("scheduler", &SCHEDULER);
-    let flags = map.list("flags", |at, faults| read_keyword(at, faults, &FLAG));
+    let scheduler = map.optional_keyword("scheduler", &Scheduler::KEYWORDS);
+    let flags = map.list("flags", |at, faults| read_keyword(at, faults, &SchedulerFlag::KEYWORDS));
     let flags: BTreeSet<_> = flags.into_iter().flatten().collect();
     let routed = routed_groups.contains(vip.as_str());
     let prefers_mh = routed || (ipvs.connections == Connections::Keep && ipvs.sync.is_none());

@@ -8,8 +8,8 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::grammar::{
-    At, Difference, Fault, Faults, Findings, Keywords, Map, Value, address, format_list,
-    is_link_local, list, string, validate_interface_name, validate_unique_names, write_list,
+    At, Difference, Fault, Faults, Findings, Map, Value, address, format_list, is_link_local, list,
+    string, validate_interface_name, validate_unique_names, write_list,
 };
 use super::virtual_routers::VirtualRouters;
 use super::{address_labels, routed_vips, routes_and_rules, vrrp};
@@ -32,7 +32,7 @@ settings! {
         .up_to(*EXCLUDED.end());
     Key::new("interface", Kind::Text("1 to 15 bytes"),
         "Network interface for the VIPs on each director").default("required, unless routed");
-    Key::new("attach", Kind::Word(&ATTACH),
+    Key::new("attach", Kind::Word(&Attach::KEYWORDS),
         "Whether the holder answers ARP and NDP for the addresses, or adds them to the interface, or all directors \
          announce them by BGP").defaults_to(literal!("responder"))
         .in_files("as before in an existing group; otherwise `responder` with services or a virtual MAC, and \
@@ -90,9 +90,6 @@ settings! {
         .defaults_to(literal!("0s")) => interval;
 }
 
-pub(crate) const ATTACH: Keywords<Attach> =
-    Keywords { noun: "attach mode", all: &Attach::ALL, name: Attach::name };
-
 /// Maximum number of addresses in a VIP group, advertised or not.
 pub const MAX_GROUP_ADDRESSES: usize = 255;
 
@@ -125,7 +122,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
     let mut networks = map
         .required("addresses", |at, faults| list(at, faults, read_address_with_prefix))
         .unwrap_or_default();
-    let attach = map.optional_keyword("attach", &ATTACH).unwrap_or_default();
+    let attach = map.optional_keyword("attach", &Attach::KEYWORDS).unwrap_or_default();
     let excluded = if attach == Attach::Routed {
         Vec::new()
     } else {

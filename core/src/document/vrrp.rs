@@ -6,14 +6,14 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::grammar::{
-    At, Difference, Faults, Findings, Keywords, Map, Object, Value, address, is_multiple_of,
-    number, out_of_range_message, string, validate_interface_name, write_addresses, write_object,
+    At, Difference, Faults, Findings, Map, Object, Value, address, is_multiple_of, number,
+    out_of_range_message, string, validate_interface_name, write_addresses, write_object,
 };
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
 use crate::model::{
-    Auth, Checksum, Coexist, Document, NoQuorum, Peers, Vip, Vrrp, VrrpVersion, text,
+    Auth, Checksum, Coexist, Document, Keywords, NoQuorum, Peers, Vip, Vrrp, VrrpVersion, text,
 };
 
 settings! {
@@ -29,10 +29,10 @@ settings! {
         "Priority in VRRP adverts. The same on every director, so that a keepalived outside the fleet sees no change \
         at a failover with a lease. At least 2 unless `no_quorum` is `strict`").defaults_to(literal!(200)) => priority;
     Key::new("auth", Kind::Map(&AUTH), "Authentication of version 2");
-    Key::new("checksum", Kind::Word(&CHECKSUM),
+    Key::new("checksum", Kind::Word(&Checksum::KEYWORDS),
         "Version 3 over IPv4: whether the checksum covers a pseudo-header. Cisco and Juniper send `plain`")
         .defaults_to(literal!("pseudo")) => checksum;
-    Key::new("coexist", Kind::Word(&COEXIST), "What the holder does if a router outside the fleet is master")
+    Key::new("coexist", Kind::Word(&Coexist::KEYWORDS), "What the holder does if a router outside the fleet is master")
         .defaults_to(literal!("yield")) => coexist;
     Key::new("peers", Kind::Word(&PEERS), "`unicast` sends adverts to the other directors and to `unicast_peers`")
         .defaults_to(literal!("multicast"));
@@ -50,18 +50,12 @@ settings! {
         .default("the group's") => interface.appended();
 }
 
-enum_fields!(Checksum: CHECKSUM, Coexist: COEXIST);
+enum_fields!(Checksum: Checksum::KEYWORDS, Coexist: Coexist::KEYWORDS);
 
 #[rustfmt::skip]
 pub(crate) const AUTH: Object = Object { name: "Auth", planned: &["hmac"], keys: &[
     Key::new("pass", Kind::Text("1 to 8 bytes"), "Password, sent in plain text").required(),
 ] };
-
-pub(crate) const CHECKSUM: Keywords<Checksum> =
-    Keywords { noun: "checksum", all: &Checksum::ALL, name: Checksum::name };
-
-pub(crate) const COEXIST: Keywords<Coexist> =
-    Keywords { noun: "coexist policy", all: &Coexist::ALL, name: Coexist::name };
 
 pub(crate) const PEERS: Keywords<&'static str> =
     Keywords { noun: "VRRP peer mode", all: &Peers::WORDS, name: std::convert::identity };

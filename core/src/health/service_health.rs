@@ -19,37 +19,24 @@ use crate::failover::director_ranking::{Fitness, Programs};
 use crate::health::data_path::Fault;
 use crate::kernel_diff::ServiceKey;
 use crate::kernel_target::{RealServerView, ServiceView};
-use crate::model::{Document, NodeId, SetName, Vip};
+use crate::model::{Document, NodeId, SetName, Vip, keyword_enum};
 use crate::routed_vips::directors;
 use crate::state::State;
 
-/// The health level of a service, ordered from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
-    /// The service's own pool serves clients.
-    Serving,
-    /// The pool serves clients, but with reduced capacity or a suspected problem.
-    Degraded,
-    /// Clients may or may not be served.
-    Unknown,
-    /// The service's own pool does not serve clients. A sorry pool may.
-    Down,
-}
-
-impl Level {
-    pub const ALL: [Self; 4] = [Self::Serving, Self::Degraded, Self::Unknown, Self::Down];
-
-    /// Returns the stable name used in output.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Serving => "serving",
-            Self::Degraded => "degraded",
-            Self::Unknown => "unknown",
-            Self::Down => "down",
-        }
+keyword_enum!(
+    /// The health level of a service, ordered from best to worst. The names appear in output, and are stable.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Level {
+        /// The service's own pool serves clients.
+        Serving = "serving",
+        /// The pool serves clients, but with reduced capacity or a suspected problem.
+        Degraded = "degraded",
+        /// Clients may or may not be served.
+        Unknown = "unknown",
+        /// The service's own pool does not serve clients. A sorry pool may.
+        Down = "down",
     }
-}
+);
 
 /// A reason why a service is not fully healthy.
 #[derive(Clone, Debug, PartialEq, Eq)]

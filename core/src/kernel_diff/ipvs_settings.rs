@@ -3,30 +3,20 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Identifies an IPVS connection timeout (`IPVS_CMD_ATTR_TIMEOUT_*`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Timeout {
-    /// Established TCP connections. The kernel's default is 900 s.
-    Tcp,
-    /// TCP connections closed by one side. The kernel's default is 120 s.
-    TcpFin,
-    /// UDP flows. The kernel's default is 300 s.
-    Udp,
-}
+use crate::model::keyword_enum;
 
-impl Timeout {
-    pub const ALL: [Self; 3] = [Self::Tcp, Self::TcpFin, Self::Udp];
-
-    /// Returns the timeout's key in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Tcp => "tcp",
-            Self::TcpFin => "tcp_fin",
-            Self::Udp => "udp",
-        }
+keyword_enum!(
+    /// Identifies an IPVS connection timeout (`IPVS_CMD_ATTR_TIMEOUT_*`). The names are keys of the document.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Timeout {
+        /// Established TCP connections. The kernel's default is 900 s.
+        Tcp = "tcp",
+        /// TCP connections closed by one side. The kernel's default is 120 s.
+        TcpFin = "tcp_fin",
+        /// UDP flows. The kernel's default is 300 s.
+        Udp = "udp",
     }
-}
+);
 
 /// Idle timeouts of IPVS connections, in seconds. The maximum is `INT_MAX / HZ`, or 2147483 at 1000 Hz.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use crate::model::keyword_enum;
+
 /// The longest promise that a voter makes. A restarted voter without a promise record waits this long before it votes.
 pub(crate) const PROMISE_MAX: Duration = Duration::from_millis(2000);
 
@@ -23,41 +25,24 @@ const MAX_CLOCK_DRIFT_PERCENT: u32 = 2;
 /// Maximum delay between checking the lease against the clock and emitting.
 const MAX_EMISSION_DELAY: Duration = Duration::from_millis(10);
 
-/// A timing preset. All nodes should use the same one, but a voter grants any requested promise up to [`PROMISE_MAX`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Profile {
-    /// 100 ms promises, for real-time scheduling and a quiet network.
-    Fast,
-    /// 200 ms promises.
-    #[default]
-    Default,
-    /// 600 ms promises, with no special demands on the machine.
-    Relaxed,
-    /// 2 s promises, for stretched network segments and emulated machines.
-    Wan,
-}
+keyword_enum!(
+    /// A timing preset. All nodes should use the same one, but a voter grants any requested promise up to
+    /// [`PROMISE_MAX`]. The profiles are ordered from the fastest to the slowest, and named as in `agent.toml`.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Profile {
+        /// 100 ms promises, for real-time scheduling and a quiet network.
+        Fast = "fast",
+        /// 200 ms promises.
+        #[default]
+        Default = "default",
+        /// 600 ms promises, with no special demands on the machine.
+        Relaxed = "relaxed",
+        /// 2 s promises, for stretched network segments and emulated machines.
+        Wan = "wan",
+    }
+);
 
 impl Profile {
-    /// All profiles, from the fastest to the slowest.
-    pub const ALL: [Self; 4] = [Self::Fast, Self::Default, Self::Relaxed, Self::Wan];
-
-    /// Returns the profile's name in `agent.toml`.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Fast => "fast",
-            Self::Default => "default",
-            Self::Relaxed => "relaxed",
-            Self::Wan => "wan",
-        }
-    }
-
-    /// Looks up a profile by its name in `agent.toml`.
-    #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|profile| profile.name() == name)
-    }
-
     /// Returns the profile's promise duration, lease duration and heartbeat interval.
     #[must_use]
     pub const fn span(self) -> Span {

@@ -22,6 +22,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::TlsFiles;
+use super::keywords::keyword_enum;
 
 /// A source from which real servers are discovered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -258,25 +259,13 @@ pub struct DnsSource {
     pub interval: Duration,
 }
 
-/// DNS record types that discovery supports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum DnsRecord {
-    /// RFC 2782: targets with ports and weights.
-    Srv,
-    A,
-    Aaaa,
-}
-
-impl DnsRecord {
-    pub const ALL: [Self; 3] = [Self::Srv, Self::A, Self::Aaaa];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Srv => "srv",
-            Self::A => "a",
-            Self::Aaaa => "aaaa",
-        }
+keyword_enum!(
+    /// DNS record types that discovery supports.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum DnsRecord as "DNS record type" {
+        /// RFC 2782: targets with ports and weights.
+        Srv = "srv",
+        A = "a",
+        Aaaa = "aaaa",
     }
-}
+);

@@ -1,5 +1,7 @@
 //! IPVS forwarding methods.
 
+use super::keywords::keyword_enum;
+
 /// How IPVS forwards packets to real servers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Forwarding {
@@ -72,28 +74,16 @@ impl Encapsulation {
     }
 }
 
-/// Tunnel checksum mode (`IP_VS_TUNNEL_ENCAP_FLAG_*`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum TunnelChecksum {
-    /// No checksum; the kernel's default.
-    #[default]
-    None,
-    /// Computed by the director.
-    Csum,
-    /// Left to the real server's network card (remote checksum offload).
-    Remcsum,
-}
-
-impl TunnelChecksum {
-    pub const ALL: [Self; 3] = [Self::None, Self::Csum, Self::Remcsum];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::None => "none",
-            Self::Csum => "csum",
-            Self::Remcsum => "remcsum",
-        }
+keyword_enum!(
+    /// Tunnel checksum mode (`IP_VS_TUNNEL_ENCAP_FLAG_*`).
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum TunnelChecksum as "tunnel checksum" {
+        /// No checksum; the kernel's default.
+        #[default]
+        None = "none",
+        /// Computed by the director.
+        Csum = "csum",
+        /// Left to the real server's network card (remote checksum offload).
+        Remcsum = "remcsum",
     }
-}
+);

@@ -2,9 +2,9 @@
 //!
 //! To add a kind of check (search for `Smtp` and its key `helo` to see an example of each step):
 //!
-//! 1. Here: add it to [`CheckKind`], [`CheckKind::ALL`] and [`CheckKind::name`], and its settings to [`Check`]. It has
-//!    a port and connects by TCP, unless [`CheckKind::has_port`] and [`CheckKind::connects`] exclude it. Review the
-//!    other predicates too, and `core/src/health/probes/suspects.rs` if it uses UDP: the compiler reports neither.
+//! 1. Here: add it to [`CheckKind`], and its settings to [`Check`]. It has a port and connects by TCP, unless
+//!    [`CheckKind::has_port`] and [`CheckKind::connects`] exclude it. Review the other predicates too, and
+//!    `core/src/health/probes/suspects.rs` if it uses UDP: the compiler reports neither.
 //! 2. `core/src/document/feature_level.rs`: give it a level.
 //! 3. `proto/lvsmesh/v1/desired.proto` and `proto/src/convert/document/check.rs`: store and send it.
 //! 4. `agent/src/health/probe.rs` and a new file in `probe/`: implement the probe. It must fail on a garbage response.
@@ -28,6 +28,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use ipnet::IpNet;
+
+use super::keywords::keyword_enum;
 
 pub use udp_payload::{Exchange, Pattern};
 
@@ -143,119 +145,64 @@ impl Check {
     }
 }
 
-/// The destination address of a probe.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Through {
-    /// The real server's own address.
-    #[default]
-    Address,
-    /// The VIPs, as for client traffic. Only with `dr` or `tunnel` [`Forwarding`](super::Forwarding).
-    Vip,
-}
-
-impl Through {
-    pub const ALL: [Self; 2] = [Self::Address, Self::Vip];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Address => "address",
-            Self::Vip => "vip",
-        }
+keyword_enum!(
+    /// The destination address of a probe.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Through as "probe path" {
+        /// The real server's own address.
+        #[default]
+        Address = "address",
+        /// The VIPs, as for client traffic. Only with `dr` or `tunnel` [`Forwarding`](super::Forwarding).
+        Vip = "vip",
     }
-}
+);
 
-/// Which node checks a real server that runs an agent. Real servers without an agent are probed by the directors.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum By {
-    /// The leader probes the real server.
-    #[default]
-    Director,
-    /// The real server's agent probes its own machine.
-    Agent,
-    /// Both probes must pass.
-    Both,
-}
-
-impl By {
-    pub const ALL: [Self; 3] = [Self::Director, Self::Agent, Self::Both];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Director => "director",
-            Self::Agent => "agent",
-            Self::Both => "both",
-        }
+keyword_enum!(
+    /// Which node checks a real server that runs an agent. Real servers without an agent are probed by the directors.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum By as "prober" {
+        /// The leader probes the real server.
+        #[default]
+        Director = "director",
+        /// The real server's agent probes its own machine.
+        Agent = "agent",
+        /// Both probes must pass.
+        Both = "both",
     }
-}
+);
 
-/// The protocol or method of a health check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum CheckKind {
-    /// Opens and closes a TCP connection.
-    Tcp,
-    /// Performs a TLS handshake.
-    Tls,
-    /// Sends an HTTP request.
-    Http,
-    /// Sends an HTTP request over TLS.
-    Https,
-    /// Runs a script.
-    Command,
-    /// Reads the result from a file.
-    File,
-    /// Sends a DNS query.
-    Dns,
-    /// Exchanges an SMTP greeting.
-    Smtp,
-    /// Sends a UDP datagram, and fails if the port is unreachable.
-    Udp,
-    /// Calls the gRPC health service.
-    Grpc,
-    /// Calls the gRPC health service over TLS.
-    Grpcs,
-    /// Sends an ICMP echo request.
-    Ping,
-}
+keyword_enum!(
+    /// The protocol or method of a health check.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum CheckKind as "check" {
+        /// Opens and closes a TCP connection.
+        Tcp = "tcp",
+        /// Performs a TLS handshake.
+        Tls = "tls",
+        /// Sends an HTTP request.
+        Http = "http",
+        /// Sends an HTTP request over TLS.
+        Https = "https",
+        /// Runs a script.
+        Command = "command",
+        /// Reads the result from a file.
+        File = "file",
+        /// Sends a DNS query.
+        Dns = "dns",
+        /// Exchanges an SMTP greeting.
+        Smtp = "smtp",
+        /// Sends a UDP datagram, and fails if the port is unreachable.
+        Udp = "udp",
+        /// Calls the gRPC health service.
+        Grpc = "grpc",
+        /// Calls the gRPC health service over TLS.
+        Grpcs = "grpcs",
+        /// Sends an ICMP echo request.
+        Ping = "ping",
+    }
+);
 
 impl CheckKind {
-    pub const ALL: [Self; 12] = [
-        Self::Tcp,
-        Self::Tls,
-        Self::Http,
-        Self::Https,
-        Self::Command,
-        Self::File,
-        Self::Dns,
-        Self::Smtp,
-        Self::Udp,
-        Self::Grpc,
-        Self::Grpcs,
-        Self::Ping,
-    ];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Tcp => "tcp",
-            Self::Tls => "tls",
-            Self::Http => "http",
-            Self::Https => "https",
-            Self::Command => "command",
-            Self::File => "file",
-            Self::Dns => "dns",
-            Self::Smtp => "smtp",
-            Self::Udp => "udp",
-            Self::Grpc => "grpc",
-            Self::Grpcs => "grpcs",
-            Self::Ping => "ping",
-        }
-    }
-
     /// Whether the check has a target port.
     #[must_use]
     pub const fn has_port(self) -> bool {
@@ -367,25 +314,14 @@ pub enum HeaderValue {
     File(String),
 }
 
-/// The safe HTTP methods that a health check may use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Method {
-    Get,
-    Head,
-}
-
-impl Method {
-    pub const ALL: [Self; 2] = [Self::Get, Self::Head];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Get => "get",
-            Self::Head => "head",
-        }
+keyword_enum!(
+    /// The safe HTTP methods that a health check may use.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Method as "method" {
+        Get = "get",
+        Head = "head",
     }
-}
+);
 
 /// An inclusive range of HTTP status codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -419,36 +355,19 @@ impl Default for Lookup {
     }
 }
 
-/// DNS record types that a health check can query.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum RecordType {
-    A,
-    Aaaa,
-    Cname,
-    Mx,
-    Ns,
-    Soa,
-    Txt,
-}
-
-impl RecordType {
-    pub const ALL: [Self; 7] =
-        [Self::A, Self::Aaaa, Self::Cname, Self::Mx, Self::Ns, Self::Soa, Self::Txt];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::A => "a",
-            Self::Aaaa => "aaaa",
-            Self::Cname => "cname",
-            Self::Mx => "mx",
-            Self::Ns => "ns",
-            Self::Soa => "soa",
-            Self::Txt => "txt",
-        }
+keyword_enum!(
+    /// DNS record types that a health check can query.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum RecordType as "DNS record type" {
+        A = "a",
+        Aaaa = "aaaa",
+        Cname = "cname",
+        Mx = "mx",
+        Ns = "ns",
+        Soa = "soa",
+        Txt = "txt",
     }
-}
+);
 
 #[cfg(test)]
 mod tests {

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use super::Service;
+use super::keywords::keyword_enum;
 
 /// Global IPVS settings, identical on every director.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -103,60 +104,39 @@ impl SysctlProfile {
     }
 }
 
-/// Whether open connections survive a failover.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Connections {
-    /// Connections break, unless the scheduler and settings happen to preserve them.
-    #[default]
-    Drop,
-    /// Connections survive. With [`Ipvs::sync`] they are synchronized. Otherwise this relies on `sloppy_tcp` and a
-    /// scheduler that picks the same real server on every director; the default is then `mh` with `mh-port`.
-    Keep,
-    /// Like `Keep`, but only TCP services that are suited to hashing default to `mh`.
-    Auto,
-}
+keyword_enum!(
+    /// Whether open connections survive a failover.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+    pub enum Connections {
+        /// Like `Keep`, but only TCP services that are suited to hashing default to `mh`.
+        Auto = "auto",
+        /// Connections survive. With [`Ipvs::sync`] they are synchronized. Otherwise this relies on `sloppy_tcp` and a
+        /// scheduler that picks the same real server on every director; the default is then `mh` with `mh-port`.
+        Keep = "keep",
+        /// Connections break, unless the scheduler and settings happen to preserve them.
+        #[default]
+        Drop = "drop",
+    }
+);
 
 impl Connections {
-    pub const ALL: [Self; 3] = [Self::Auto, Self::Keep, Self::Drop];
-
     #[must_use]
     pub const fn are_kept(self) -> bool {
         !matches!(self, Self::Drop)
     }
+}
 
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Drop => "drop",
-            Self::Keep => "keep",
-            Self::Auto => "auto",
-        }
+keyword_enum!(
+    /// The interfaces on which directors with a NAT service turn on IP forwarding.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum IpForward {
+        /// Those on which the real servers' replies arrive.
+        #[default]
+        Replies = "replies",
+        /// All, which makes each director a router.
+        All = "all",
     }
-}
-
-/// The interfaces on which directors with a NAT service turn on IP forwarding.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum IpForward {
-    /// Those on which the real servers' replies arrive.
-    #[default]
-    Replies,
-    /// All, which makes each director a router.
-    All,
-}
-
-impl IpForward {
-    pub const ALL: [Self; 2] = [Self::Replies, Self::All];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Replies => "replies",
-            Self::All => "all",
-        }
-    }
-}
+);
 
 /// A sysctl under `net/ipv4/vs/` (`ip_vs_ctl.c`, `vs_vars`; `ipvs-sysctl.rst`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::TlsFiles;
+use super::keywords::keyword_enum;
 
 /// Mail and webhook targets. Each target receives all events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -68,30 +69,20 @@ impl Mail {
     }
 }
 
-/// Encryption of the connection to the SMTP server.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum MailTls {
-    #[default]
-    None,
-    /// Upgrades with STARTTLS. No mail is sent if the upgrade fails.
-    Starttls,
-    /// Implicit TLS from the first byte.
-    Tls,
-}
+keyword_enum!(
+    /// Encryption of the connection to the SMTP server.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum MailTls as "TLS mode" {
+        #[default]
+        None = "none",
+        /// Upgrades with STARTTLS. No mail is sent if the upgrade fails.
+        Starttls = "starttls",
+        /// Implicit TLS from the first byte.
+        Tls = "tls",
+    }
+);
 
 impl MailTls {
-    pub const ALL: [Self; 3] = [Self::None, Self::Starttls, Self::Tls];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::None => "none",
-            Self::Starttls => "starttls",
-            Self::Tls => "tls",
-        }
-    }
-
     /// Returns the standard port for this mode (RFC 5321, RFC 6409, RFC 8314).
     #[must_use]
     pub const fn port(self) -> u16 {
@@ -115,38 +106,23 @@ pub struct Webhook {
     pub format: WebhookFormat,
 }
 
-/// The format of a webhook's request body.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum WebhookFormat {
-    /// lvsmesh's own JSON format, which includes every event.
-    #[default]
-    Json,
-    /// A Slack incoming webhook.
-    Slack,
-    /// A Microsoft Teams workflow.
-    Teams,
-    /// A `DingTalk` robot.
-    Dingtalk,
-    /// Alertmanager's `/api/v2/alerts`.
-    Alertmanager,
-}
-
-impl WebhookFormat {
-    pub const ALL: [Self; 5] =
-        [Self::Json, Self::Slack, Self::Teams, Self::Dingtalk, Self::Alertmanager];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Json => "json",
-            Self::Slack => "slack",
-            Self::Teams => "teams",
-            Self::Dingtalk => "dingtalk",
-            Self::Alertmanager => "alertmanager",
-        }
+keyword_enum!(
+    /// The format of a webhook's request body.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum WebhookFormat as "webhook format" {
+        /// lvsmesh's own JSON format, which includes every event.
+        #[default]
+        Json = "json",
+        /// A Slack incoming webhook.
+        Slack = "slack",
+        /// A Microsoft Teams workflow.
+        Teams = "teams",
+        /// A `DingTalk` robot.
+        Dingtalk = "dingtalk",
+        /// Alertmanager's `/api/v2/alerts`.
+        Alertmanager = "alertmanager",
     }
-}
+);
 
 /// The URL of a webhook.
 #[derive(Clone, Debug, PartialEq, Eq)]

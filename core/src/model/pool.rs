@@ -4,6 +4,7 @@ use std::iter::successors;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use super::keywords::keyword_enum;
 use super::{Check, Discovery, Forwarding, Guard};
 
 /// Real servers behind one or more services.
@@ -29,54 +30,31 @@ pub struct Pool {
     pub sorry: Option<Sorry>,
 }
 
-/// The action for a real server that fails a health check.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum OnFailure {
-    /// Removes the real server from the IPVS table, which ends its connections.
-    #[default]
-    Remove,
-    /// Sets the weight to 0, so that open connections continue and no new ones arrive.
-    Drain,
-}
-
-impl OnFailure {
-    pub const ALL: [Self; 2] = [Self::Remove, Self::Drain];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Remove => "remove",
-            Self::Drain => "drain",
-        }
+keyword_enum!(
+    /// The action for a real server that fails a health check.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum OnFailure {
+        /// Removes the real server from the IPVS table, which ends its connections.
+        #[default]
+        Remove = "remove",
+        /// Sets the weight to 0, so that open connections continue and no new ones arrive.
+        Drain = "drain",
     }
-}
+);
 
-/// The state of a new real server before its first health check result.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum NewServers {
-    /// The real server gets traffic immediately.
-    #[default]
-    Up,
-    /// The real server gets traffic once its health checks have passed.
-    Down,
-    /// Like `Down` while the ready real servers are enough for the pool, and otherwise like `Up`.
-    Auto,
-}
-
-impl NewServers {
-    pub const ALL: [Self; 3] = [Self::Up, Self::Down, Self::Auto];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Up => "up",
-            Self::Down => "down",
-            Self::Auto => "auto",
-        }
+keyword_enum!(
+    /// The state of a new real server before its first health check result.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum NewServers {
+        /// The real server gets traffic immediately.
+        #[default]
+        Up = "up",
+        /// The real server gets traffic once its health checks have passed.
+        Down = "down",
+        /// Like `Down` while the ready real servers are enough for the pool, and otherwise like `Up`.
+        Auto = "auto",
     }
-}
+);
 
 /// A pool's quorum, and the sorry pool that serves while the pool is below it.
 #[derive(Clone, Debug, PartialEq, Eq)]

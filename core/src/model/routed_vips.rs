@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::keywords::keyword_enum;
 use super::node::Member;
 
 /// The `routed` settings of a VIP group.
@@ -31,25 +32,14 @@ impl Routed {
     }
 }
 
-/// Whether a routed VIP stays announced when none of its services has a usable real server.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Unserved {
-    /// Keeps announcing the route.
-    #[default]
-    Announce,
-    /// Withdraws the route, so that another site with the same address gets the clients.
-    Withdraw,
-}
-
-impl Unserved {
-    pub const ALL: [Self; 2] = [Self::Announce, Self::Withdraw];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Announce => "announce",
-            Self::Withdraw => "withdraw",
-        }
+keyword_enum!(
+    /// Whether a routed VIP stays announced when none of its services has a usable real server.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub enum Unserved as "policy" {
+        /// Keeps announcing the route.
+        #[default]
+        Announce = "announce",
+        /// Withdraws the route, so that another site with the same address gets the clients.
+        Withdraw = "withdraw",
     }
-}
+);

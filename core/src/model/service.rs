@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use super::keywords::keyword_enum;
 use super::{Forwarding, RealServer, Vip, service_ports};
 
 /// A service, which becomes one IPVS virtual service per address, or per address family if it uses a firewall mark.
@@ -209,46 +210,26 @@ impl Default for Persistence {
     }
 }
 
-/// Persistence engines by the names of their modules (`ip_vs_pe_NAME`), Linux 6.1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Engine {
-    /// The Call-ID of SIP over UDP.
-    Sip,
-}
-
-impl Engine {
-    pub const ALL: [Self; 1] = [Self::Sip];
-
-    /// Returns the kernel's name for the engine.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Sip => "sip",
-        }
+keyword_enum!(
+    /// Persistence engines by the names of their modules (`ip_vs_pe_NAME`), Linux 6.1.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Engine as "persistence engine" {
+        /// The Call-ID of SIP over UDP.
+        Sip = "sip",
     }
-}
+);
 
-/// Transport protocols that IPVS balances.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Protocol {
-    Tcp,
-    Udp,
-    Sctp,
-}
+keyword_enum!(
+    /// Transport protocols that IPVS balances.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Protocol as "protocol" {
+        Tcp = "tcp",
+        Udp = "udp",
+        Sctp = "sctp",
+    }
+);
 
 impl Protocol {
-    pub const ALL: [Self; 3] = [Self::Tcp, Self::Udp, Self::Sctp];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
-            Self::Sctp => "sctp",
-        }
-    }
-
     /// IP protocol number.
     #[must_use]
     pub const fn number(self) -> u8 {
@@ -260,109 +241,50 @@ impl Protocol {
     }
 }
 
-/// IPVS schedulers by the names of their modules (`ip_vs_NAME`), Linux 6.1.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Scheduler {
-    Rr,
-    Wrr,
-    Lc,
-    #[default]
-    Wlc,
-    Lblc,
-    Lblcr,
-    Dh,
-    Sh,
-    Mh,
-    Sed,
-    Nq,
-    Fo,
-    Ovf,
-}
-
-impl Scheduler {
-    /// All schedulers, in ipvsadm's order.
-    pub const ALL: [Self; 13] = [
-        Self::Rr,
-        Self::Wrr,
-        Self::Lc,
-        Self::Wlc,
-        Self::Lblc,
-        Self::Lblcr,
-        Self::Dh,
-        Self::Sh,
-        Self::Mh,
-        Self::Sed,
-        Self::Nq,
-        Self::Fo,
-        Self::Ovf,
-    ];
-
-    /// Returns the kernel's name for the scheduler.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Rr => "rr",
-            Self::Wrr => "wrr",
-            Self::Lc => "lc",
-            Self::Wlc => "wlc",
-            Self::Lblc => "lblc",
-            Self::Lblcr => "lblcr",
-            Self::Dh => "dh",
-            Self::Sh => "sh",
-            Self::Mh => "mh",
-            Self::Sed => "sed",
-            Self::Nq => "nq",
-            Self::Fo => "fo",
-            Self::Ovf => "ovf",
-        }
+keyword_enum!(
+    /// IPVS schedulers by the names of their modules (`ip_vs_NAME`), Linux 6.1. They are in ipvsadm's order.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Scheduler as "scheduler" {
+        Rr = "rr",
+        Wrr = "wrr",
+        Lc = "lc",
+        #[default]
+        Wlc = "wlc",
+        Lblc = "lblc",
+        Lblcr = "lblcr",
+        Dh = "dh",
+        Sh = "sh",
+        Mh = "mh",
+        Sed = "sed",
+        Nq = "nq",
+        Fo = "fo",
+        Ovf = "ovf",
     }
-}
+);
 
-/// Scheduler flags, named as in ipvsadm. The kernel has three bits (`IP_VS_SVC_F_SCHED1` to `3`), which each scheduler
-/// interprets differently.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum SchedulerFlag {
-    /// `sh`: falls back to another real server if the chosen one is unavailable.
-    ShFallback,
-    /// `sh`: includes the client's port in the hash.
-    ShPort,
-    /// `mh`: falls back to another real server if the chosen one is unavailable.
-    MhFallback,
-    /// `mh`: includes the client's port in the hash.
-    MhPort,
-    /// The first bit, for schedulers other than `sh` and `mh`.
-    Flag1,
-    /// The second bit, for schedulers other than `sh` and `mh`.
-    Flag2,
-    /// The third bit, for any scheduler.
-    Flag3,
-}
+keyword_enum!(
+    /// Scheduler flags, named as in ipvsadm. The kernel has three bits (`IP_VS_SVC_F_SCHED1` to `3`), which each
+    /// scheduler interprets differently.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum SchedulerFlag as "scheduler flag" {
+        /// `sh`: falls back to another real server if the chosen one is unavailable.
+        ShFallback = "sh-fallback",
+        /// `sh`: includes the client's port in the hash.
+        ShPort = "sh-port",
+        /// `mh`: falls back to another real server if the chosen one is unavailable.
+        MhFallback = "mh-fallback",
+        /// `mh`: includes the client's port in the hash.
+        MhPort = "mh-port",
+        /// The first bit, for schedulers other than `sh` and `mh`.
+        Flag1 = "flag-1",
+        /// The second bit, for schedulers other than `sh` and `mh`.
+        Flag2 = "flag-2",
+        /// The third bit, for any scheduler.
+        Flag3 = "flag-3",
+    }
+);
 
 impl SchedulerFlag {
-    pub const ALL: [Self; 7] = [
-        Self::ShFallback,
-        Self::ShPort,
-        Self::MhFallback,
-        Self::MhPort,
-        Self::Flag1,
-        Self::Flag2,
-        Self::Flag3,
-    ];
-
-    /// Returns ipvsadm's name for the flag.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::ShFallback => "sh-fallback",
-            Self::ShPort => "sh-port",
-            Self::MhFallback => "mh-fallback",
-            Self::MhPort => "mh-port",
-            Self::Flag1 => "flag-1",
-            Self::Flag2 => "flag-2",
-            Self::Flag3 => "flag-3",
-        }
-    }
-
     /// The kernel's bit: `IP_VS_SVC_F_SCHED1` 0x8, `2` 0x10, `3` 0x20.
     #[must_use]
     pub const fn bit(self) -> u32 {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::failover_set::SetName;
+use super::keywords::keyword_enum;
 use super::routed_vips::Routed;
 use super::routes_and_rules::{VipRoute, VipRule};
 
@@ -239,33 +240,22 @@ impl Default for Garp {
     }
 }
 
-/// How packets for the addresses reach a director.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Attach {
-    /// The address is added to the interface on claim and removed on release. The kernel answers ARP and NDP for it.
-    Address,
-    /// The address is always on every director's `lo`, where the kernel does not answer ARP or NDP for it. The holder's
-    /// agent answers instead, checking the lease for each reply. A link-local address is not put on `lo`; it is only
-    /// answered and announced, for use as a gateway.
-    #[default]
-    Responder,
-    /// There is no holder: each director puts the address on a dummy device, and its routing daemon announces it.
-    Routed,
-}
-
-impl Attach {
-    pub const ALL: [Self; 3] = [Self::Responder, Self::Address, Self::Routed];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Address => "address",
-            Self::Responder => "responder",
-            Self::Routed => "routed",
-        }
+keyword_enum!(
+    /// How packets for the addresses reach a director.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+    pub enum Attach as "attach mode" {
+        /// The address is always on every director's `lo`, where the kernel does not answer ARP or NDP for it. The
+        /// holder's agent answers instead, checking the lease for each reply. A link-local address is not put on `lo`;
+        /// it is only answered and announced, for use as a gateway.
+        #[default]
+        Responder = "responder",
+        /// The address is added to the interface on claim and removed on release. The kernel answers ARP and NDP for
+        /// it.
+        Address = "address",
+        /// There is no holder: each director puts the address on a dummy device, and its routing daemon announces it.
+        Routed = "routed",
     }
-}
+);
 
 /// A group's VRRP settings (RFC 9568, or RFC 3768 for version 2).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -383,50 +373,28 @@ impl std::fmt::Debug for Auth {
     }
 }
 
-/// The coverage of the VRRPv3 checksum over IPv4.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Checksum {
-    /// The message and an IPv4 pseudo-header. This is the default of keepalived and FRR.
-    #[default]
-    Pseudo,
-    /// The message only, as sent by Cisco and Juniper.
-    Plain,
-}
-
-impl Checksum {
-    pub const ALL: [Self; 2] = [Self::Pseudo, Self::Plain];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Pseudo => "pseudo",
-            Self::Plain => "plain",
-        }
+keyword_enum!(
+    /// The coverage of the VRRPv3 checksum over IPv4.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Checksum as "checksum" {
+        /// The message and an IPv4 pseudo-header. This is the default of keepalived and FRR.
+        #[default]
+        Pseudo = "pseudo",
+        /// The message only, as sent by Cisco and Juniper.
+        Plain = "plain",
     }
-}
+);
 
-/// The holder's behaviour when a foreign VRRP master is present.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Coexist {
-    /// The holder keeps its lease but stays silent while it receives adverts from a foreign master that predates its
-    /// claim or wins the RFC 9568 election.
-    #[default]
-    Yield,
-    /// The holder preempts a foreign master that loses the RFC 9568 election, and otherwise yields. It first sends only
-    /// adverts, and claims the VIP once that master is silent and no host answers ARP or NDP for it.
-    Contest,
-}
-
-impl Coexist {
-    pub const ALL: [Self; 2] = [Self::Yield, Self::Contest];
-
-    /// Returns the keyword used in the document.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Yield => "yield",
-            Self::Contest => "contest",
-        }
+keyword_enum!(
+    /// The holder's behaviour when a foreign VRRP master is present.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Coexist as "coexist policy" {
+        /// The holder keeps its lease but stays silent while it receives adverts from a foreign master that predates
+        /// its claim or wins the RFC 9568 election.
+        #[default]
+        Yield = "yield",
+        /// The holder preempts a foreign master that loses the RFC 9568 election, and otherwise yields. It first sends
+        /// only adverts, and claims the VIP once that master is silent and no host answers ARP or NDP for it.
+        Contest = "contest",
     }
-}
+);

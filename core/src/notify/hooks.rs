@@ -14,38 +14,24 @@ pub use group::{Action, GroupScripts, Observation, Trigger};
 pub use quorum::NotifiedQuorums;
 pub use real_server::NotifiedRealServers;
 
-use crate::model::Vip;
+use crate::model::{Vip, keyword_enum};
 
-/// This node's state for a VIP group, as reported to notify hooks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotifyState {
-    /// The node holds the VIPs.
-    Master,
-    /// The node is eligible to hold the VIPs.
-    Backup,
-    /// The node is not eligible to hold the VIPs.
-    Fault,
-    /// The agent is stopping.
-    Stop,
-    /// The group was removed from the document.
-    Deleted,
-}
-
-impl NotifyState {
-    pub const ALL: [Self; 5] = [Self::Master, Self::Backup, Self::Fault, Self::Stop, Self::Deleted];
-
-    /// Returns keepalived's name for the state.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Master => "MASTER",
-            Self::Backup => "BACKUP",
-            Self::Fault => "FAULT",
-            Self::Stop => "STOP",
-            Self::Deleted => "DELETED",
-        }
+keyword_enum!(
+    /// This node's state for a VIP group, as reported to notify hooks. The names are keepalived's.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum NotifyState {
+        /// The node holds the VIPs.
+        Master = "MASTER",
+        /// The node is eligible to hold the VIPs.
+        Backup = "BACKUP",
+        /// The node is not eligible to hold the VIPs.
+        Fault = "FAULT",
+        /// The agent is stopping.
+        Stop = "STOP",
+        /// The group was removed from the document.
+        Deleted = "DELETED",
     }
-}
+);
 
 /// A notification that a VIP group changed state.
 #[derive(Clone, Debug, PartialEq, Eq)]

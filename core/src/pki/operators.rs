@@ -6,40 +6,22 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// An operator's permission level. Each role includes the permissions of the roles before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum OperatorRole {
-    /// Can read everything except secrets.
-    Viewer,
-    /// Can drain machines, move the VIPs and reset counters.
-    Operator,
-    /// Can change the document.
-    Editor,
-    /// Can manage fleet membership and read secrets.
-    Admin,
-}
+use crate::model::keyword_enum;
 
-impl OperatorRole {
-    /// All roles, from least to most privileged.
-    pub const ALL: [Self; 4] = [Self::Viewer, Self::Operator, Self::Editor, Self::Admin];
-
-    /// Returns the role's user-facing name.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Viewer => "viewer",
-            Self::Operator => "operator",
-            Self::Editor => "editor",
-            Self::Admin => "admin",
-        }
+keyword_enum!(
+    /// An operator's permission level. Each role includes the permissions of the roles before it.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum OperatorRole {
+        /// Can read everything except secrets.
+        Viewer = "viewer",
+        /// Can drain machines, move the VIPs and reset counters.
+        Operator = "operator",
+        /// Can change the document.
+        Editor = "editor",
+        /// Can manage fleet membership and read secrets.
+        Admin = "admin",
     }
-
-    /// Parses a role name.
-    #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|role| role.name() == name)
-    }
-}
+);
 
 impl fmt::Display for OperatorRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::command::Export;
+use crate::model::keyword_enum;
 use crate::time::Mono;
 
 /// Time that a routing daemon may take to export a new address.
@@ -34,29 +35,19 @@ impl Session {
     }
 }
 
-/// The state of BFD for a BGP session.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Bfd {
-    /// There is no BFD session.
-    #[default]
-    Off,
-    /// The BFD neighbor does not respond.
-    Down,
-    /// BFD is up, so a dead host is detected within about a second.
-    Up,
-}
-
-impl Bfd {
-    /// Returns the stable name used in output.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Off => "off",
-            Self::Down => "down",
-            Self::Up => "up",
-        }
+keyword_enum!(
+    /// The state of BFD for a BGP session. The names appear in output, and are stable.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub enum Bfd {
+        /// There is no BFD session.
+        #[default]
+        Off = "off",
+        /// The BFD neighbor does not respond.
+        Down = "down",
+        /// BFD is up, so a dead host is detected within about a second.
+        Up = "up",
     }
-}
+);
 
 /// Tracks whether the routing daemon exports one group's addresses.
 #[derive(Clone, Debug, Default)]

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::{Advert, PRIORITY_GOODBYE};
-use crate::model::{Coexist as Policy, VrrpVersion};
+use crate::model::{Coexist as Policy, VrrpVersion, keyword_enum};
 use crate::time::Mono;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
@@ -81,35 +81,23 @@ pub enum Effect {
     },
 }
 
-/// State of a [`Coexist`] machine.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum State {
-    /// No lease. Foreign masters are only recorded.
-    #[default]
-    NoLease,
-    /// Leased but silent, because a foreign master is alive or another machine has the addresses.
-    Yielding,
-    /// Leased, and advertising without claiming until a lower-ranked foreign master yields.
-    Contesting,
-    /// Leased, and probing whether the addresses are in use. No other router advertises.
-    Checking,
-    /// Leased, and announcing the VIPs.
-    Active,
-}
-
-impl State {
-    /// Returns the display name.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::NoLease => "no lease",
-            Self::Yielding => "yielding",
-            Self::Contesting => "contesting",
-            Self::Checking => "checking",
-            Self::Active => "active",
-        }
+keyword_enum!(
+    /// State of a [`Coexist`] machine.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum State {
+        /// No lease. Foreign masters are only recorded.
+        #[default]
+        NoLease = "no lease",
+        /// Leased but silent, because a foreign master is alive or another machine has the addresses.
+        Yielding = "yielding",
+        /// Leased, and advertising without claiming until a lower-ranked foreign master yields.
+        Contesting = "contesting",
+        /// Leased, and probing whether the addresses are in use. No other router advertises.
+        Checking = "checking",
+        /// Leased, and announcing the VIPs.
+        Active = "active",
     }
-}
+);
 
 /// Coexistence state machine for one VIP group on one director.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

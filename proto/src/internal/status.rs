@@ -4,48 +4,27 @@
 
 use lvsmesh_core::events::Kind;
 use lvsmesh_core::health::service_health::Level;
+use lvsmesh_core::model::keyword_enum;
 use lvsmesh_core::routed_vips::Bfd;
 
 use crate::v1;
 
-/// Defines an enum with the text of each variant.
-macro_rules! text_enum {
-    ($(#[$meta:meta])* $type:ident { $($(#[$variant_meta:meta])* $variant:ident = $text:literal,)+ }) => {
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        $(#[$meta])*
-        pub enum $type {
-            $($(#[$variant_meta])* $variant,)+
-        }
+keyword_enum!(
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum RaftRole {
+        Voter = "voter",
+        Witness = "witness",
+        Learner = "learner",
+        Removed = "removed",
+        Copy = "copy",
+        Superseded = "superseded",
+    }
+);
 
-        impl $type {
-            #[must_use]
-            pub const fn name(self) -> &'static str {
-                match self {
-                    $(Self::$variant => $text,)+
-                }
-            }
-
-            #[must_use]
-            pub fn from_name(name: &str) -> Option<Self> {
-                [$(Self::$variant),+].into_iter().find(|value| value.name() == name)
-            }
-        }
-    };
-}
-
-text_enum!(RaftRole {
-    Voter = "voter",
-    Witness = "witness",
-    Learner = "learner",
-    Removed = "removed",
-    Copy = "copy",
-    Superseded = "superseded",
-});
-
-text_enum!(
+keyword_enum!(
     /// Severity of a concern, ordered most severe first.
-    #[derive(Default)]
-    Severity {
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Severity {
         /// Clients are not served.
         Outage = "outage",
         #[default]
@@ -55,52 +34,91 @@ text_enum!(
     }
 );
 
-text_enum!(RealServerState {
-    Serving = "serves",
-    Drained = "drains",
-    Down = "down",
-    Idle = "idle",
-    Standby = "stands-by",
-    Suspect = "suspect",
-});
+keyword_enum!(
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum RealServerState {
+        Serving = "serves",
+        Drained = "drains",
+        Down = "down",
+        Idle = "idle",
+        Standby = "stands-by",
+        Suspect = "suspect",
+    }
+);
 
-text_enum!(DirectorState {
-    Holder = "holder",
-    Standby = "standby",
-    NotReady = "not ready",
-    Drained = "drained",
-    Unreachable = "unreachable",
-});
+keyword_enum!(
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum DirectorState {
+        Holder = "holder",
+        Standby = "standby",
+        NotReady = "not ready",
+        Drained = "drained",
+        Unreachable = "unreachable",
+    }
+);
 
-text_enum!(TrackResult { Passing = "passing", Failing = "failing", Pending = "pending", });
+keyword_enum!(
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum TrackResult {
+        Passing = "passing",
+        Failing = "failing",
+        Pending = "pending",
+    }
+);
 
-text_enum!(SyncState { Synced = "synced", Stale = "stale", Lost = "lost",
-    Paused = "paused", });
+keyword_enum!(
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum SyncState {
+        Synced = "synced",
+        Stale = "stale",
+        Lost = "lost",
+        Paused = "paused",
+    }
+);
 
-text_enum!(HopResult { Passed = "ok", Failed = "failed", Unknown = "unknown", });
+keyword_enum!(
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum HopResult {
+        Passed = "ok",
+        Failed = "failed",
+        Unknown = "unknown",
+    }
+);
 
-text_enum!(FailbackCondition {
-    Eligible = "fit",
-    DelayElapsed = "time",
-    ConnectionsSynced = "connections",
-    OperatorResumes = "operator",
-    BackoffElapsed = "pause",
-    MoveFinished = "move",
-});
+keyword_enum!(
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum FailbackCondition {
+        Eligible = "fit",
+        DelayElapsed = "time",
+        ConnectionsSynced = "connections",
+        OperatorResumes = "operator",
+        BackoffElapsed = "pause",
+        MoveFinished = "move",
+    }
+);
 
-text_enum!(CertificateSource { BuiltInCa = "fleet", Files = "files", Disabled = "none", });
+keyword_enum!(
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum CertificateSource {
+        BuiltInCa = "fleet",
+        Files = "files",
+        Disabled = "none",
+    }
+);
 
-text_enum!(RotationPhase { Trust = "trust", Sign = "sign", });
+keyword_enum!(
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum RotationPhase {
+        Trust = "trust",
+        Sign = "sign",
+    }
+);
 
 /// `VipStatus.authority` of a holder with a lease. Other values name a `no_quorum` policy.
 pub const LEASE_AUTHORITY: &str = "lease";
 
 /// `Summary.state` of a fleet without VIP groups. Other values name a [`Level`].
 pub const EMPTY_FLEET_STATE: &str = "empty";
-
-fn parse_level(verdict: &str) -> Option<Level> {
-    Level::ALL.into_iter().find(|level| level.name() == verdict)
-}
 
 impl RaftRole {
     #[must_use]
@@ -112,7 +130,7 @@ impl RaftRole {
 impl v1::NodeStatus {
     #[must_use]
     pub fn raft_role(&self) -> Option<RaftRole> {
-        RaftRole::from_name(&self.raft)
+        RaftRole::named(&self.raft)
     }
 
     #[must_use]
@@ -122,7 +140,7 @@ impl v1::NodeStatus {
 
     #[must_use]
     pub fn director_state(&self) -> Option<DirectorState> {
-        DirectorState::from_name(&self.state)
+        DirectorState::named(&self.state)
     }
 }
 
@@ -142,21 +160,21 @@ impl DirectorState {
 impl v1::TrackedItem {
     #[must_use]
     pub fn outcome(&self) -> Option<TrackResult> {
-        TrackResult::from_name(&self.result)
+        TrackResult::named(&self.result)
     }
 }
 
 impl v1::Cause {
     #[must_use]
     pub fn severity(&self) -> Option<Severity> {
-        Severity::from_name(&self.weight)
+        Severity::named(&self.weight)
     }
 }
 
 impl v1::VipStatus {
     #[must_use]
     pub fn level(&self) -> Option<Level> {
-        parse_level(&self.verdict)
+        Level::named(&self.verdict)
     }
 
     #[must_use]
@@ -180,7 +198,7 @@ impl v1::VipStatus {
 impl v1::ServiceStatus {
     #[must_use]
     pub fn level(&self) -> Option<Level> {
-        parse_level(&self.verdict)
+        Level::named(&self.verdict)
     }
 }
 
@@ -201,49 +219,49 @@ impl v1::Event {
 impl v1::Concern {
     #[must_use]
     pub fn severity(&self) -> Option<Severity> {
-        Severity::from_name(&self.weight)
+        Severity::named(&self.weight)
     }
 }
 
 impl v1::RealServerStatus {
     #[must_use]
     pub fn serving_state(&self) -> Option<RealServerState> {
-        RealServerState::from_name(&self.state)
+        RealServerState::named(&self.state)
     }
 }
 
 impl v1::PoolStatus {
     #[must_use]
     pub fn sync_state(&self) -> Option<SyncState> {
-        SyncState::from_name(&self.state)
+        SyncState::named(&self.state)
     }
 }
 
 impl v1::ProbedHop {
     #[must_use]
     pub fn outcome(&self) -> Option<HopResult> {
-        HopResult::from_name(&self.result)
+        HopResult::named(&self.result)
     }
 }
 
 impl v1::FailbackStatus {
     #[must_use]
     pub fn awaited_condition(&self) -> Option<FailbackCondition> {
-        FailbackCondition::from_name(&self.waits_for)
+        FailbackCondition::named(&self.waits_for)
     }
 }
 
 impl v1::ListCertificatesResponse {
     #[must_use]
     pub fn source(&self) -> Option<CertificateSource> {
-        CertificateSource::from_name(&self.made_by)
+        CertificateSource::named(&self.made_by)
     }
 }
 
 impl v1::Rotation {
     #[must_use]
     pub fn phase(&self) -> Option<RotationPhase> {
-        RotationPhase::from_name(&self.step)
+        RotationPhase::named(&self.step)
     }
 }
 
@@ -263,6 +281,6 @@ mod tests {
             (level("down"), level("unknown"), level("")),
             (Some(Level::Down), Some(Level::Unknown), None)
         );
-        assert_eq!(RealServerState::from_name("stands-by"), Some(RealServerState::Standby));
+        assert_eq!(RealServerState::named("stands-by"), Some(RealServerState::Standby));
     }
 }

@@ -9,7 +9,7 @@ use crate::document::grammar::keys;
 use crate::document::grammar::limits::{INTERVAL, PORT};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{
-    At, Faults, Findings, Keywords, Map, PLACEHOLDER_ADDRESS, Value, list_clause, read_keyword,
+    At, Faults, Findings, Map, PLACEHOLDER_ADDRESS, Value, list_clause, read_keyword,
     report_wrong_type, write_list,
 };
 use crate::document::grammar::{Key, Kind, literal};
@@ -18,7 +18,7 @@ use crate::model::{DnsRecord, DnsSource, text};
 settings! {
     DNS_SOURCE, SETTINGS: DnsSource { record = DnsRecord::Srv, servers }
     Key::new("name", Kind::Text("DNS name"), "Name to look up").required() => name;
-    Key::new("record", Kind::Word(&DNS_RECORD), "Record type").required();
+    Key::new("record", Kind::Word(&DnsRecord::KEYWORDS), "Record type").required();
     Key::new("port", Kind::Number(&PORT), "Port of the real servers").default("required, except with `srv`") => port;
     Key::new("weight", Kind::Number(&FOUND_WEIGHT), "Weight of the real servers; not used with `srv`")
         .defaults_to(literal!(1)) => weight.write_if(|it| it.record != DnsRecord::Srv);
@@ -27,9 +27,6 @@ settings! {
         .default("from `/etc/resolv.conf`");
     keys::POLL_INTERVAL => interval;
 }
-
-pub(crate) const DNS_RECORD: Keywords<DnsRecord> =
-    Keywords { noun: "DNS record type", all: &DnsRecord::ALL, name: DnsRecord::name };
 
 /// Valid lengths of a DNS name in bytes, as text without the trailing dot (RFC 1035 §2.3.4).
 pub(crate) const DNS_NAME: RangeInclusive<usize> = 1..=253;
@@ -43,7 +40,8 @@ pub(crate) const FOUND_WEIGHT: RangeInclusive<u64> = 0..=65_535;
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> DnsSource {
     let mut map = Map::open(at, &DNS_SOURCE, faults);
     let bound_fields = SETTINGS.read(&mut map);
-    let record = map.required("record", |at, faults| read_keyword(at, faults, &DNS_RECORD));
+    let record =
+        map.required("record", |at, faults| read_keyword(at, faults, &DnsRecord::KEYWORDS));
     let record = record.flatten().unwrap_or(DnsRecord::Srv);
     DnsSource { record, servers: map.list("servers", read_dns_server), ..bound_fields }
 }

@@ -13,7 +13,7 @@ use super::validation_error::{Faults, nearest};
 use super::validation_rules::out_of_range_message;
 use super::value::Value;
 use crate::document::secrets::describe_value;
-use crate::model::text;
+use crate::model::{Keywords, text};
 
 /// A value together with its path in the tree.
 #[derive(Debug)]
@@ -121,15 +121,6 @@ impl<'a, 'f> Map<'a, 'f> {
     ) -> Option<T> {
         self.optional(key, |at, faults| read_keyword(at, faults, keywords)).flatten()
     }
-}
-
-/// The keywords that a key accepts.
-#[derive(Debug)]
-pub(crate) struct Keywords<T: 'static> {
-    /// Name of the setting in error messages, such as `scheduler` in `invalid scheduler "wlcc"`.
-    pub(crate) noun: &'static str,
-    pub(crate) all: &'static [T],
-    pub(crate) name: fn(T) -> &'static str,
 }
 
 impl<T: Copy + Sync + std::fmt::Debug> Enumeration for Keywords<T> {

@@ -150,7 +150,7 @@ numbers!(u8, u16, u32);
 
 /// Implements [`Scalar`] for enums, given the `Keywords` of each.
 macro_rules! enum_fields {
-    ($($type:ty: $words:ident),*) => {$(
+    ($($type:ty: $words:expr),*) => {$(
         impl $crate::document::grammar::scalars::Scalar for $type {
             fn parse(at: At<'_>, faults: &mut Faults, _: Kind) -> Self {
                 $crate::document::grammar::read_keyword(at, faults, &$words).unwrap_or_default()

@@ -1,16 +1,13 @@
 //! The query of a `dns` health check.
 
 use crate::document::discovery::validate_dns_name;
-use crate::document::grammar::{Difference, Findings, Keywords, Map, string};
+use crate::document::grammar::{Difference, Findings, Map, string};
 use crate::model::{Lookup, RecordType};
-
-pub(crate) const RECORD: Keywords<RecordType> =
-    Keywords { noun: "DNS record type", all: &RecordType::ALL, name: RecordType::name };
 
 pub(super) fn read(map: &mut Map<'_, '_>, default: Lookup) -> Lookup {
     Lookup {
         name: map.optional("name", string).unwrap_or(default.name),
-        record: map.optional_keyword("record", &RECORD).unwrap_or(default.record),
+        record: map.optional_keyword("record", &RecordType::KEYWORDS).unwrap_or(default.record),
     }
 }
 

@@ -4,12 +4,9 @@ use std::ops::RangeInclusive;
 
 use super::headers;
 use crate::document::grammar::{
-    Difference, Findings, Keywords, Map, Value, boolean, list, read_range, string, write_list,
+    Difference, Findings, Map, Value, boolean, list, read_range, string, write_list,
 };
 use crate::model::{HttpCheck, Method, Statuses};
-
-pub(crate) const METHOD: Keywords<Method> =
-    Keywords { noun: "method", all: &Method::ALL, name: Method::name };
 
 const STATUS_CODES: RangeInclusive<u16> = 100..=599;
 
@@ -30,7 +27,7 @@ pub(super) fn read(map: &mut Map<'_, '_>, default: HttpCheck) -> HttpCheck {
     };
     HttpCheck {
         path: map.optional("path", string).unwrap_or(default.path),
-        method: map.optional_keyword("method", &METHOD).unwrap_or(default.method),
+        method: map.optional_keyword("method", &Method::KEYWORDS).unwrap_or(default.method),
         http2: map.optional("http2", boolean).unwrap_or(default.http2),
         headers: headers::read(map),
         status: status.map_or(default.status, to_statuses),

@@ -4,19 +4,16 @@ use std::ops::RangeInclusive;
 
 use crate::document::grammar::limits::{MARK, PORT_OR_ALL};
 use crate::document::grammar::{
-    At, Difference, Faults, Findings, Keywords, Map, format_list, number, read_range,
+    At, Difference, Faults, Findings, Map, format_list, number, read_range,
 };
 use crate::model::{Listen, Marking, PortRange, Protocol, Service};
-
-pub(crate) const PROTOCOL: Keywords<Protocol> =
-    Keywords { noun: "protocol", all: &Protocol::ALL, name: Protocol::name };
 
 /// Valid numbers of port ranges in a firewall mark service.
 pub(crate) const MARKED_PORTS: RangeInclusive<usize> = 1..=64;
 
 pub(super) fn read(map: &mut Map<'_, '_>) -> Listen {
     let port = map.optional("port", number(&PORT_OR_ALL));
-    let protocol = map.optional_keyword("protocol", &PROTOCOL);
+    let protocol = map.optional_keyword("protocol", &Protocol::KEYWORDS);
     let mark = map.optional("fwmark", number(&MARK));
     let has_ports = map.contains_key("ports");
     let ports: Vec<_> = map.list("ports", read_port_range).into_iter().flatten().collect();

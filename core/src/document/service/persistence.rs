@@ -4,13 +4,8 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::document::grammar::{
-    At, Difference, Faults, Findings, Keywords, Map, Value, duration, number,
-};
+use crate::document::grammar::{At, Difference, Faults, Findings, Map, Value, duration, number};
 use crate::model::{Engine, Persistence, Service, text};
-
-pub(crate) const ENGINE: Keywords<Engine> =
-    Keywords { noun: "persistence engine", all: &Engine::ALL, name: Engine::name };
 
 /// Valid persistence timeouts, in whole seconds. The maximum is ipvsadm's (`MAX_TIMEOUT`, 31 days).
 pub(crate) const PERSISTENCE: RangeInclusive<Duration> =
@@ -27,7 +22,7 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Persistence {
         prefix: map
             .optional("persistence_prefix", number(&PERSISTENCE_PREFIX))
             .unwrap_or(default.prefix),
-        engine: map.optional_keyword("persistence_engine", &ENGINE),
+        engine: map.optional_keyword("persistence_engine", &Engine::KEYWORDS),
     }
 }
 

@@ -3,35 +3,22 @@
 use std::net::{IpAddr, SocketAddr};
 
 use super::listener::{Listener, Server};
-use crate::model::Forwarding;
+use crate::model::{Forwarding, keyword_enum};
 
-/// A stage on a connection's path, in packet order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Hop {
-    /// The director accepts the SYN.
-    Director,
-    /// IPVS schedules the SYN.
-    Ipvs,
-    /// The real server accepts the SYN.
-    RealServer,
-    /// The reply reaches the client, from the VIP.
-    Reply,
-}
-
-impl Hop {
-    pub const ALL: [Self; 4] = [Self::Director, Self::Ipvs, Self::RealServer, Self::Reply];
-
-    /// Returns the stable name used in output.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Director => "director",
-            Self::Ipvs => "ipvs",
-            Self::RealServer => "real-server",
-            Self::Reply => "reply",
-        }
+keyword_enum!(
+    /// A stage on a connection's path, in packet order. The names appear in output, and are stable.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Hop {
+        /// The director accepts the SYN.
+        Director = "director",
+        /// IPVS schedules the SYN.
+        Ipvs = "ipvs",
+        /// The real server accepts the SYN.
+        RealServer = "real-server",
+        /// The reply reaches the client, from the VIP.
+        Reply = "reply",
     }
-}
+);
 
 /// The reply to a SYN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::kernel_diff::addresses_and_sysctls::Sysctl;
+use crate::model::keyword_enum;
 
 /// A tunnel device on a real server.
 ///
@@ -27,36 +28,22 @@ pub struct Tunnel {
     pub ipv6: bool,
 }
 
-/// The kind of a tunnel device, named as in the kernel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum TunnelKind {
-    /// IPv4 in IPv4.
-    Ipip,
-    /// IPv6 in IPv4.
-    Sit,
-    /// IPv4 or IPv6 in GRE over IPv4.
-    Gre,
-    /// IPv4 or IPv6 in IPv6.
-    Ip6tnl,
-    /// IPv4 or IPv6 in GRE over IPv6.
-    Ip6gre,
-}
-
-impl TunnelKind {
-    pub const ALL: [Self; 5] = [Self::Ipip, Self::Sit, Self::Gre, Self::Ip6tnl, Self::Ip6gre];
-
-    /// The kernel's name (`IFLA_INFO_KIND`).
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Ipip => "ipip",
-            Self::Sit => "sit",
-            Self::Gre => "gre",
-            Self::Ip6tnl => "ip6tnl",
-            Self::Ip6gre => "ip6gre",
-        }
+keyword_enum!(
+    /// The kind of a tunnel device, named as in the kernel (`IFLA_INFO_KIND`).
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum TunnelKind {
+        /// IPv4 in IPv4.
+        Ipip = "ipip",
+        /// IPv6 in IPv4.
+        Sit = "sit",
+        /// IPv4 or IPv6 in GRE over IPv4.
+        Gre = "gre",
+        /// IPv4 or IPv6 in IPv6.
+        Ip6tnl = "ip6tnl",
+        /// IPv4 or IPv6 in GRE over IPv6.
+        Ip6gre = "ip6gre",
     }
-}
+);
 
 /// A UDP port on which the kernel receives GUE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -56,7 +56,7 @@ fn service_template(server: &VirtualServerConfig, outcomes: &mut Outcomes) -> Se
 
 /// Returns the flag of `scheduler` that `name` refers to, either by its own name or as `flag-N`.
 fn find_scheduler_flag(name: &str, scheduler: Scheduler) -> Option<SchedulerFlag> {
-    let named_flag = SchedulerFlag::ALL.into_iter().find(|flag| flag.name() == name)?;
+    let named_flag = SchedulerFlag::named(name)?;
     SchedulerFlag::ALL.into_iter().find(|flag| {
         let matches_by_number = name.starts_with("flag-") && flag.bit() == named_flag.bit();
         flag.is_valid_for(scheduler) && (*flag == named_flag || matches_by_number)
@@ -229,7 +229,7 @@ fn translate_persistence(
 ) -> Persistence {
     let mut persistence = Persistence::default();
     if let Some((name, origin)) = &server.persistence_engine {
-        persistence.engine = Engine::ALL.into_iter().find(|engine| engine.name() == name);
+        persistence.engine = Engine::named(name);
         if persistence.engine.is_none() {
             outcomes.mark_unsupported(*origin, format!("unknown persistence engine `{name}`"));
         }

@@ -52,10 +52,7 @@ impl v1::RoutedStatus {
 }
 
 fn parse_route(announcement: &str, export: &str) -> Option<Route> {
-    Some(Route {
-        announcement: Announcement::ALL.into_iter().find(|it| it.name() == announcement)?,
-        export: Export::ALL.into_iter().find(|it| it.name() == export)?,
-    })
+    Some(Route { announcement: Announcement::named(announcement)?, export: Export::named(export)? })
 }
 
 pub(super) fn to_snapshot(

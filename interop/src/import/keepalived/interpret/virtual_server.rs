@@ -125,8 +125,7 @@ fn apply_setting(node: &Node, config: &mut VirtualServerConfig, outcomes: &mut O
         }
         "protocol" => {
             let protocol_name = node.value(1).unwrap_or_default().to_lowercase();
-            config.protocol =
-                Protocol::ALL.into_iter().find(|protocol| protocol.name() == protocol_name);
+            config.protocol = Protocol::named(&protocol_name);
             if config.protocol.is_none() {
                 let note = format!("invalid protocol `{protocol_name}`: expected TCP, UDP or SCTP");
                 outcomes.mark_invalid(node.id, note);
@@ -190,7 +189,7 @@ fn apply_setting(node: &Node, config: &mut VirtualServerConfig, outcomes: &mut O
 
 fn parse_scheduler(node: &Node, outcomes: &mut Outcomes) -> Option<Scheduler> {
     let name = node.value(1).unwrap_or_default();
-    let parsed = Scheduler::ALL.into_iter().find(|scheduler| scheduler.name() == name);
+    let parsed = Scheduler::named(name);
     if name == "twos" {
         outcomes
             .mark_unsupported(node.id, "lvsmesh does not offer the scheduler `twos`: using wlc");
