@@ -17,7 +17,6 @@ use lvsmesh_core::fleet::api_addresses::is_closed_to_api;
 use lvsmesh_proto::internal::v1::peer_server::PeerServer;
 use lvsmesh_proto::v1::control_server::ControlServer;
 use tokio::net::{TcpListener, TcpStream};
-use tokio_rustls::server::TlsStream;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
@@ -34,6 +33,7 @@ use server::large_requests::LimitLargeRequests;
 use server::peer_service::PeerService;
 pub(crate) use traffic::push_pool_members::PoolSync;
 
+use self::access::roleless_operators::RolelessOperators;
 use crate::raft::transport::MAX_BATCH_BYTES;
 use crate::transport::incoming_connections;
 use crate::transport::peer_routes::check_spare_call;
@@ -187,7 +187,12 @@ impl Api {
                 incoming_connections::tls_connections(incoming, credentials.clone(), |from| {
                     is_member_address(&handles, from)
                 });
-            let incoming = incoming.inspect_ok(|connection| record_operator(&handles, connection));
+            let mut roleless_operators = RolelessOperators::default();
+            let incoming = incoming.inspect_ok(|connection| {
+                if let Some([certificate, ..]) = connection.get_ref().1.peer_certificates() {
+                    roleless_operators.warn_once(&handles.fleet.identity.fleet, certificate);
+                }
+            });
             let (certified, anonymous) = server::anonymous_callers::split(incoming);
             let (http2, http1) = server::http1_callers::split(certified);
             let serve_http1 =
@@ -222,12 +227,6 @@ fn connections_outside_vips(
         }
         future::ready(!is_closed)
     })
-}
-
-fn record_operator(handles: &Handles, connection: &TlsStream<TcpStream>) {
-    if let Some([certificate, ..]) = connection.get_ref().1.peer_certificates() {
-        handles.doctor.roleless_operators.record(&handles.fleet.identity.fleet, certificate);
-    }
 }
 
 /// Whether `address` is a member's registered or spare address.

@@ -13,7 +13,6 @@ pub(crate) mod listen_addresses;
 mod offload;
 mod other_agents;
 pub(crate) mod own_addresses;
-pub(crate) mod roleless_operators;
 mod routes;
 pub(crate) mod state_consistency;
 mod sysctl_files;

@@ -24,7 +24,6 @@ mod operator_expiry;
 mod other_agents;
 pub mod ports;
 pub mod process_privileges;
-mod roleless_operators;
 mod ruleset;
 mod service_packets;
 pub mod state_consistency;
@@ -57,7 +56,6 @@ pub use leftovers::check_leftovers;
 pub use masquerade::{MasqueradeTrap, check_masquerade};
 pub use operator_expiry::LongLivedCertificate;
 pub use other_agents::AgentIntroduction;
-pub use roleless_operators::{check_roleless_operators, roleless_operators_warning};
 pub use service_packets::PacketRoutes;
 
 pub const STRANGER_REMEDY: &str = "remove the address there, or set `arp_ignore` to 1 and `arp_announce` to 2 if it is a real server";

@@ -11,10 +11,14 @@
 pub const LEVEL: u32 = 12;
 
 /// The feature level of the previous release, which is the oldest that can run beside this one.
-pub const OLDEST: u32 = 10;
+pub const OLDEST: u32 = 11;
 
 /// The first release of level [`OLDEST`].
-pub const OLDEST_RELEASE: &str = "0.9.0";
+pub const OLDEST_RELEASE: &str = "0.10.0";
+
+/// The lowest feature level of a gRPC client that may change the document. Keys and values above it have their levels
+/// for good, because such a client must not drop them.
+pub const OLDEST_CLIENT: u32 = 10;
 
 /// Something that the previous release cannot read, and that a fleet may therefore use only from a cluster version on.
 ///
@@ -27,28 +31,10 @@ pub struct Feature {
 }
 
 impl Feature {
-    pub const NARROW_FORWARDING: Self =
-        Self::new(11, "NAT services that do not turn the director into a router");
-    pub const VIEWER_BY_DEFAULT: Self =
-        Self::new(11, "read-only access for operator certificates that name no role");
-    pub const CHECKED_NEW_SERVERS: Self =
-        Self::new(11, "new real servers that wait for their first health check by default");
-    pub const CLOSED_DRAINS: Self = Self::new(11, "`lvsctl drain --then close`");
-    pub const FRESH_SERVERS: Self =
-        Self::new(11, "added real servers that inherit no old drain or override");
-    pub const REPORTED_ADDRESSES: Self =
-        Self::new(11, "real servers that set themselves up for any address of their machine");
-    pub const ADAPTIVE_QUORUM: Self = Self::new(
-        11,
-        "`no_quorum: adaptive`, which survives any one failure in a fleet of any size",
+    pub const FILE_DEFAULTS: Self = Self::new(
+        12,
+        "`no_quorum: adaptive`, `connections: auto` and `new_servers: auto` for every file that omits those keys",
     );
-    pub const KEPT_CONNECTIONS: Self =
-        Self::new(11, "TCP connections that survive a failover by default");
-    pub const VOTE_SWAP: Self = Self::new(11, "`lvsctl node down` with more than two voters");
-    pub const LARGE_ADVERTS: Self = Self::new(11, "more than 20 addresses in a VRRP advert");
-    pub const SHARED_POOLS: Self = Self::new(11, "one pool for services on several ports");
-    pub const REMOVAL_DRAIN: Self =
-        Self::new(11, "removed real servers that keep their connections while they drain");
     pub const ENOUGH_SERVERS: Self =
         Self::new(12, "new real servers that do not wait while their pool needs them");
     pub const PERSISTENT_DRAIN: Self =
@@ -61,18 +47,7 @@ impl Feature {
         Self::new(12, "events that tell the removal of a failing component from its recovery");
 
     pub const ALL: &[Self] = &[
-        Self::NARROW_FORWARDING,
-        Self::VIEWER_BY_DEFAULT,
-        Self::CHECKED_NEW_SERVERS,
-        Self::CLOSED_DRAINS,
-        Self::FRESH_SERVERS,
-        Self::REPORTED_ADDRESSES,
-        Self::ADAPTIVE_QUORUM,
-        Self::KEPT_CONNECTIONS,
-        Self::VOTE_SWAP,
-        Self::LARGE_ADVERTS,
-        Self::SHARED_POOLS,
-        Self::REMOVAL_DRAIN,
+        Self::FILE_DEFAULTS,
         Self::ENOUGH_SERVERS,
         Self::PERSISTENT_DRAIN,
         Self::CROWDED_HASH_TABLES,

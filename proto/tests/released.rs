@@ -2,7 +2,7 @@
 //! Names are not on the wire, so an internal field may be renamed. So may an internal message, in that file too.
 //!
 //! `tests/upgrade/protos` lists the released definitions, one per line. With `LVSMESH_RECORD=1`, the test rewrites that
-//! file from this tree. Do so when making a release, and name the release in `tests/upgrade/latest`.
+//! file from this tree. Do so when making a release, and name the release in `tests/upgrade/previous`.
 
 use std::collections::BTreeSet;
 use std::path::Path;

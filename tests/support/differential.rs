@@ -206,11 +206,10 @@ impl Testbed {
     }
 
     /// Imports the keepalived configurations, installs the generated files, and starts a fleet with the document.
-    /// Panics if a step fails or `--strict` does not report the expected difference.
+    /// Panics if a step fails or the import does not report the expected difference.
     pub fn start_lvsmesh(&self, scenario: &Scenario) {
         let first = &self.machines[LVS_1.0];
-        let mut import =
-            "rm -rf out; lvsctl import keepalived --strict --fleet web --out out".to_owned();
+        let mut import = "rm -rf out; lvsctl import keepalived --fleet web --out out".to_owned();
         for name in self.machines.keys() {
             std::fs::write(
                 first.host_path(&format!("/root/{name}.conf")),

@@ -25,7 +25,6 @@ use crate::crash_guard::Guard;
 use crate::data_path::DataPath;
 use crate::discovery::push_queue::PushQueues;
 use crate::doctor::Doctor;
-use crate::doctor::roleless_operators::RolelessOperators;
 use crate::external_clients::secret_files::Secrets;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local::local_service_health::ObserverSenders;
@@ -148,7 +147,6 @@ impl<'a> Wiring<'a> {
                 report: local_node.node_report.clone(),
                 observer: local_node.observer.clone(),
                 failover_readiness: local_node.failover_readiness.clone(),
-                roleless_operators: RolelessOperators::default(),
             },
             ui: WebUi {
                 fleet: fleet.clone(),

@@ -8,7 +8,6 @@ use lvsmesh_core::command::Command;
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::fleet::address_report::{AddressReporter, MAX_REPORTED_ADDRESSES};
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::machine_addresses;
 use lvsmesh_proto::internal::v1::{AddressReport, ReportRequest};
 use tokio::task::spawn_blocking;
@@ -65,7 +64,7 @@ async fn due_report(
     let state = fleet.applied_state();
     // A node that has just joined has the member list, but neither the document nor its earlier report.
     let is_ready = state.applied() > 0 && fleet.membership.non_member().is_none();
-    if !is_ready || !state.allows(Feature::REPORTED_ADDRESSES) {
+    if !is_ready || !state.rules().accepts_address_reports {
         return None;
     }
     // This may wait for the kernel's RTNL lock. A failed read must not withdraw any address.
@@ -98,10 +97,6 @@ async fn commit(fleet: &FleetHandle, report: &AddressReport) -> Result<(), CallE
     // A node that is behind the log repeats its report. A new leader may be behind too.
     fleet.leader.confirm().await?;
     let state = fleet.applied_state();
-    if !state.allows(Feature::REPORTED_ADDRESSES) {
-        let level = Feature::REPORTED_ADDRESSES.level();
-        return Err(invalid(format!("a report needs cluster version {level}")));
-    }
     if *state.reported_addresses(node) == addresses {
         return Ok(());
     }

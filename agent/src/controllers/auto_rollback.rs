@@ -57,7 +57,7 @@ async fn run_countdown<P: Proposer>(
         let regression = if is_leader { regression(&applied) } else { None };
         let due = countdown.poll(clock(), applied.pending_change(), regression.as_deref());
         if let Some(due) = due.filter(|_| is_leader) {
-            let decision = due.into_update(&applied, format!("node/{node_name}"), unix_ms());
+            let decision = due.into_update(format!("node/{node_name}"), unix_ms());
             let revision = applied.revision();
             tracing::info!(revision, fate = ?decision, "a change is awaiting confirmation");
             if let Err(error) =

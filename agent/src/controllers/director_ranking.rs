@@ -116,7 +116,7 @@ impl RankingDriver {
             fleet.lease.inputs.send_command(LeaseCommand::Received(receiving, since));
         }
         let tracked_item_failures = tracked_results.borrow().failures_by_item();
-        if view.preemptive && view.voters.contains(&own_id) {
+        if view.voters.contains(&own_id) {
             let takeovers = fleet.lease.counters.takeovers.get();
             let is_urgent = node.is_urgent_after(&self.reported);
             let report = encode(own_id, now.0, &node, state.document());

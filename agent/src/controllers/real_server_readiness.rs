@@ -98,7 +98,7 @@ fn unreported_readiness(task: &ReadinessReporter) -> Option<Readiness> {
     if state.applied() == 0 || (report.revision == 0 && state.revision() > 0) {
         return None;
     }
-    let items = state.rules().reports_item_readiness.then(|| report.items.clone());
+    let items = Some(report.items.clone());
     let readiness =
         Readiness { node, digest: report.digest, fault: report.real_server_fault.clone(), items };
     (state.readiness(node) != Some(&readiness)).then_some(readiness)

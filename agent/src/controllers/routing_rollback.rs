@@ -100,8 +100,7 @@ pub(crate) async fn handle_revert_report(
     let state = fleet.applied_state();
     let name = state.member(NodeId(request.id)).map_or("", |member| member.name.as_str());
     let reason = format!("it was not confirmed in time, and {name} reverted its routes and rules");
-    let decision =
-        CountdownAction::Back(reason).into_update(&state, format!("node/{name}"), unix_ms());
+    let decision = CountdownAction::Back(reason).into_update(format!("node/{name}"), unix_ms());
     let command = Command::Confirmation { revision: request.revision, update: decision };
     fleet.leader.propose(command).await.map(drop)
 }

@@ -27,7 +27,6 @@ use tokio::time::timeout;
 
 use super::large_packets::large_packet_finding;
 use super::own_addresses::own_interfaces;
-use super::roleless_operators::RolelessOperators;
 use super::{read, routes, state_consistency};
 use crate::config::Config;
 use crate::fleet::handle::FleetHandle;
@@ -53,7 +52,6 @@ pub struct Doctor {
     pub(crate) report: watch::Receiver<NodeReport>,
     pub(crate) observer: Observer,
     pub(crate) failover_readiness: watch::Sender<FailoverReadiness>,
-    pub(crate) roleless_operators: RolelessOperators,
 }
 
 impl Doctor {
@@ -122,7 +120,6 @@ impl Doctor {
         }
         let credentials = self.credentials.as_ref();
         findings.extend(credentials.and_then(|files| files.finding(SystemTime::now())));
-        findings.extend(self.roleless_operator_finding(&state, purpose.is_director()));
         findings.extend(self.config_differences.iter().map(|difference| {
             let remedy =
                 "revert the change in agent.toml, or stop the agent and run `lvs-agent join ADDRESS --replace`";
@@ -170,13 +167,6 @@ impl Doctor {
         findings.extend(self.masquerade_findings().await);
         doctor::sort(&mut findings);
         findings
-    }
-
-    /// A real server reports only the operators who have called it.
-    fn roleless_operator_finding(&self, state: &State, is_director: bool) -> Option<Finding> {
-        let callers = self.roleless_operators.names();
-        let is_relevant = self.credentials.is_some() && (is_director || !callers.is_empty());
-        doctor::check_roleless_operators(state, &callers).filter(|_| is_relevant)
     }
 
     async fn addressing_findings(&self, state: &Arc<State>) -> Vec<Finding> {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use lvsmesh_core::command::{Command, Outcome};
+use lvsmesh_core::command::{AdaptiveStep, Command, Outcome};
+use lvsmesh_core::fleet::adaptive_quorum::is_strict_due;
 use lvsmesh_core::fleet::membership::Change;
 use lvsmesh_core::fleet::peer_identity::FleetView;
 use lvsmesh_core::fleet::sole_voter::{LogPosition, Objection};
@@ -139,6 +140,12 @@ impl RaftHandle {
         if from < OLDEST {
             self.append(unix_ms(), Command::Finalize { level: OLDEST }).await?;
             tracing::info!(from, to = OLDEST, "cluster version raised");
+        }
+        // A document with `adaptive` may follow at once, and must not pass through the fallback.
+        let state = self.state.borrow().state.clone();
+        let voters = self.status.borrow().voters.clone();
+        if is_strict_due(&state, &voters) {
+            self.append(unix_ms(), Command::Adapt(AdaptiveStep::Commit)).await?;
         }
         Ok(())
     }

@@ -84,6 +84,7 @@ impl Caller {
         metadata.insert("lvsmesh-node", self.id.into());
         if forwarded {
             metadata.insert("lvsmesh-forwarded", 1_u64.into());
+            metadata.insert("lvsmesh-role", "admin".parse().unwrap());
         }
         Request::from_parts(metadata, tonic::Extensions::new(), message)
     }

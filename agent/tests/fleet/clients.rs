@@ -1,7 +1,7 @@
 //! Third-party gRPC clients: watch streams, the health service and reflection.
 
 use futures_util::future::join_all;
-use lvsmesh_core::version::OLDEST;
+use lvsmesh_core::version::OLDEST_CLIENT;
 use lvsmesh_proto::v1::control_client::ControlClient;
 use lvsmesh_proto::v1::{ApplyOnTrialRequest, ApplyRequest, GetRequest, Ipvs, StatusRequest};
 use tokio::time::timeout;
@@ -143,16 +143,16 @@ async fn reflection_lists_public_services_and_health_follows_quorum() {
     drop(request_tx);
 }
 
+fn declaring<T>(level: Option<u32>, message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    if let Some(level) = level {
+        lvsmesh_proto::version::set_client_level(request.metadata_mut(), level);
+    }
+    request
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn client_without_the_oldest_level_reads_every_key_and_cannot_apply() {
-    fn declaring<T>(level: Option<u32>, message: T) -> tonic::Request<T> {
-        let mut request = tonic::Request::new(message);
-        if let Some(level) = level {
-            lvsmesh_proto::version::set_client_level(request.metadata_mut(), level);
-        }
-        request
-    }
-
     let fleet = Fleet::new("levels").await;
     let leader = fleet.start_first_agent("n1", &["director"]).await;
     let follower = fleet.start_joined_agent("n2", &["director"], &leader).await;
@@ -161,7 +161,7 @@ async fn client_without_the_oldest_level_reads_every_key_and_cannot_apply() {
     change.document.as_mut().unwrap().fleet.as_mut().unwrap().ipvs = Some(ipvs);
     leader.control().apply(change).await.unwrap();
 
-    for level in [None, Some(OLDEST - 1)] {
+    for level in [None, Some(OLDEST_CLIENT - 1)] {
         for agent in [&leader, &follower] {
             let mut client = ControlClient::new(channel(agent));
             let read = client.get(declaring(level, GetRequest::default())).await.unwrap();
@@ -182,4 +182,22 @@ async fn client_without_the_oldest_level_reads_every_key_and_cannot_apply() {
             }
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn oldest_client_changes_the_document_unless_it_would_drop_a_newer_key() {
+    let fleet = Fleet::new("oldest-client").await;
+    let leader = fleet.start_first_agent("n1", &["director"]).await;
+    let follower = fleet.start_joined_agent("n2", &["director"], &leader).await;
+    let mut oldest = ControlClient::new(channel(&follower));
+    oldest.apply(declaring(Some(OLDEST_CLIENT), apply_request(1, None))).await.unwrap();
+
+    let mut change = apply_request(2, None);
+    let ipvs = Ipvs { ip_forward: lvsmesh_proto::v1::IpForward::All.into(), ..Ipvs::default() };
+    change.document.as_mut().unwrap().fleet.as_mut().unwrap().ipvs = Some(ipvs);
+    leader.control().apply(change).await.unwrap();
+    let omitting = declaring(Some(OLDEST_CLIENT), apply_request(3, None));
+    let refusal = oldest.apply(omitting).await.unwrap_err();
+    assert_eq!(refusal.get_details_error_info().unwrap().reason, "CLIENT_TOO_OLD");
+    assert!(refusal.message().contains("fleet.ipvs.ip_forward"), "{refusal}");
 }

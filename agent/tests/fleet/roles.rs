@@ -65,7 +65,6 @@ async fn external_certificate_roles_apply_on_every_agent() {
         );
     }
 
-    // Simulate calls forwarded by agents with and without support for roles.
     let (server, identity) = (fleet.issue_node_certificate("n2"), n1.fleet_metadata().await);
     let forwarded_request = |role: Option<&'static str>| {
         let mut request =
@@ -83,7 +82,10 @@ async fn external_certificate_roles_apply_on_every_agent() {
         server.apply(forwarded_request(Some("operator"))).await,
         "operator/eve has the role operator",
     );
-    assert_eq!(server.apply(forwarded_request(None)).await.unwrap().into_inner().revision, 2);
+    let refusal = server.apply(forwarded_request(None)).await.unwrap_err();
+    assert!(refusal.message().contains("lvsmesh-role"), "{refusal}");
+    let applied = server.apply(forwarded_request(Some("editor"))).await.unwrap();
+    assert_eq!(applied.into_inner().revision, 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 pub use routing::{lockout_warnings, with_reverted_routing};
 
-use crate::command::ConfirmationUpdate;
+use crate::command::{ConfirmationUpdate, RemovalDrain};
 use crate::health::service_health::{Facts, Level, Reason};
 use crate::kernel_target::explain;
 use crate::model::text;
@@ -88,15 +88,12 @@ pub enum CountdownAction {
 impl CountdownAction {
     /// Converts the action to its log representation. `author` and `unix_ms` are recorded for a rollback.
     #[must_use]
-    pub fn into_update(self, state: &State, author: String, unix_ms: u64) -> ConfirmationUpdate {
+    pub fn into_update(self, author: String, unix_ms: u64) -> ConfirmationUpdate {
         match self {
             Self::Say(left_ms) => ConfirmationUpdate::Left(left_ms),
-            Self::Back(why) => ConfirmationUpdate::TakenBack {
-                author,
-                why,
-                unix_ms,
-                drain: state.rollback_drain(),
-            },
+            Self::Back(why) => {
+                ConfirmationUpdate::TakenBack { author, why, unix_ms, drain: RemovalDrain::Default }
+            }
         }
     }
 }

@@ -5,13 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::kernel_diff::ServiceKey;
 use crate::kernel_target::service_keys;
 use crate::model::{Document, Pool, PoolIndex, PoolSource, RealServer, Scheduler, Service};
-use crate::version::Feature;
 
 /// Why a change cannot drain what it removes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DrainRefusal {
-    #[error("a removed real server drains only from cluster version {}", Feature::REMOVAL_DRAIN.level())]
-    ClusterVersion,
     #[error("service {service} stops serving {listener}, and only real servers can drain")]
     RemovedListener { service: String, listener: ServiceKey },
     #[error("service {service} stops using pool {pool}, and a real server drains only in its pool")]
@@ -25,7 +22,7 @@ impl DrainRefusal {
     #[must_use]
     pub const fn hint(&self) -> &'static str {
         match self {
-            Self::ClusterVersion | Self::ReplacedPool { .. } => {
+            Self::ReplacedPool { .. } => {
                 "run `lvsctl drain SERVER --wait` first, and then make the change without --drain"
             }
             Self::RemovedListener { .. } => {
@@ -41,10 +38,7 @@ impl DrainRefusal {
 /// # Errors
 ///
 /// If the change would cut connections at once.
-pub fn check(cluster_version: u32, old: &Document, new: &Document) -> Result<(), DrainRefusal> {
-    if cluster_version < Feature::REMOVAL_DRAIN.level() {
-        return Err(DrainRefusal::ClusterVersion);
-    }
+pub fn check(old: &Document, new: &Document) -> Result<(), DrainRefusal> {
     let (old_pools, new_pools) = (PoolIndex::new(old), PoolIndex::new(new));
     let successors = listeners(new);
     for (listener, old_service) in listeners(old) {
@@ -115,9 +109,8 @@ mod tests {
     fn drain_is_refused_if_the_change_would_cut_connections_at_once() {
         let old = document(100, "blue", &[1, 2]);
         let smaller = document(100, "blue", &[1]);
-        assert_eq!(check(11, &old, &smaller), Ok(()));
-        assert_eq!(check(11, &old, &document(100, "renamed", &[1, 2])), Ok(()));
-        assert_eq!(check(10, &old, &smaller), Err(DrainRefusal::ClusterVersion));
+        assert_eq!(check(&old, &smaller), Ok(()));
+        assert_eq!(check(&old, &document(100, "renamed", &[1, 2])), Ok(()));
 
         let mut hashing = smaller.clone();
         hashing.services[0].scheduler = Scheduler::Dh;
@@ -128,7 +121,7 @@ mod tests {
             (hashing, "`dh`"),
         ];
         for (new, expected) in cases {
-            let refusal = check(11, &old, &new).unwrap_err().to_string();
+            let refusal = check(&old, &new).unwrap_err().to_string();
             assert!(refusal.contains(expected), "{refusal}");
         }
     }

@@ -12,7 +12,6 @@ use crate::kernel_target::Interfaces;
 use crate::model::{AllowedDirectors, PoolIndex};
 use crate::model::{Document, Member, Role, Vip};
 use crate::state::State;
-use crate::version::Feature;
 
 /// Maximum number of addresses that are considered for one interface.
 const MAX_ADDRESSES: usize = 256;
@@ -249,13 +248,6 @@ impl<'a> UnmanagedServers<'a> {
     /// Returns `None` if `member` is about to report `address`, and to set itself up.
     fn cause_and_remedy(&self, member: &Member, address: IpAddr) -> Option<(String, String)> {
         let state = self.state;
-        if !state.allows(Feature::REPORTED_ADDRESSES) {
-            let cause =
-                "the node has not joined with that address, and the upgrade is not finalized";
-            let remedy =
-                format!("run `lvsctl upgrade finalize`, or list {} in the pool", member.grpc.ip());
-            return Some((cause.to_owned(), remedy));
-        }
         let is_rival = |other: &&Member| {
             other.id != member.id && state.reported_addresses(other.id).contains(&address)
         };
@@ -295,10 +287,8 @@ pub fn check_addressing(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Candidate;
+    use crate::command::{Candidate, Command};
     use crate::model::{Forwarding, NodeId, Pool, RealServer, Service};
-    use crate::state::Parts;
-    use crate::version::OLDEST;
 
     fn ip(text: &str) -> IpAddr {
         text.parse().unwrap()
@@ -360,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn unregistered_address_is_reported_before_finalizing_where_the_server_needs_the_vip() {
+    fn address_that_another_node_reports_is_a_finding_where_the_server_needs_the_vip() {
         let count = |role: Role, forwarding: Forwarding, server: &str| {
             let own = ip("192.0.2.1");
             let candidate = Candidate {
@@ -375,8 +365,15 @@ mod tests {
                 services: vec![Service { forwarding, ..Service::new("http", "www", 80, "web") }],
                 ..Document::default()
             };
-            let parts = Parts { version: OLDEST, ..State::init("shop", candidate).parts() };
-            let state = State::from_parts(parts).unwrap();
+            let addresses = vec![ip("192.0.2.2")];
+            let roles = [Role::RealServer].into();
+            let rival = Candidate { name: "rival".into(), roles, addresses, ..candidate.clone() };
+            let mut state = State::init("shop", candidate);
+            state.apply(1, Command::Admit(rival));
+            for id in [1, 2] {
+                let addresses = [ip(server)].into();
+                state.apply(1 + id, Command::Addresses { node: NodeId(id), addresses });
+            }
             let member = state.member(NodeId(1)).unwrap();
             UnmanagedServers::new(&state, &document).findings(member, &machine()).len()
         };

@@ -4,7 +4,7 @@ use super::finding::{Check, Finding};
 use crate::model::{Document, IpForward, VipIndex};
 use crate::state::State;
 
-const REMEDY: &str = "set `fleet.ipvs.ip_forward: replies`, which needs cluster version 11, or `all` if real \
+const REMEDY: &str = "set `fleet.ipvs.ip_forward: replies`, or `all` if real \
                       servers reach other networks through the directors";
 
 /// Returns a warning if the fleet has NAT, and forwards on all interfaces only because it omits the key.

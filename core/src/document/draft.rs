@@ -13,7 +13,7 @@ use crate::model::{
     Attach, Check, Connections, Document, Forwarding, NewServers, NoQuorum, Pool, PoolIndex,
     RealServer, Scheduler, SchedulerFlag, Service, Vip,
 };
-use crate::version::{Feature, LEVEL};
+use crate::version::{Feature, LEVEL, OLDEST};
 
 /// The timeout of a `udp` check without `reply`. Such a check passes on silence, and a dead machine causes an error
 /// only when ARP or NDP gives up, just after 3 s.
@@ -75,16 +75,24 @@ impl Draft {
         for &index in &self.omit_keep_prefix {
             document.vips[index].keep_prefix = document.vips[index].can_keep_prefix();
         }
-        if self.may_adapt && cluster_version >= Feature::ADAPTIVE_QUORUM.level() {
+        // An upgrade that is not finalized must not change what a file means, and neither may a file finalize it.
+        let uses_new_default = |has_old_value: bool| {
+            cluster_version >= if has_old_value { Feature::FILE_DEFAULTS.level() } else { OLDEST }
+        };
+        if self.may_adapt && uses_new_default(current.fleet.no_quorum == NoQuorum::Strict) {
             document.fleet.no_quorum = NoQuorum::Adaptive;
         }
-        if cluster_version >= Feature::CHECKED_NEW_SERVERS.level() {
-            for &index in &self.omit_new_servers {
-                document.pools[index].new_servers = NewServers::Auto;
+        let current_pools = PoolIndex::new(current);
+        for &index in &self.omit_new_servers {
+            let pool = &mut document.pools[index];
+            let stored = current_pools.get(&pool.name).filter(|it| !it.checks.is_empty());
+            if uses_new_default(stored.is_some_and(|it| it.new_servers == NewServers::Up)) {
+                pool.new_servers = NewServers::Auto;
             }
         }
         let ipvs = &mut document.fleet.ipvs;
-        if self.omits_connections && cluster_version >= Feature::KEPT_CONNECTIONS.level() {
+        let drops_connections = current.fleet.ipvs.connections == Connections::Drop;
+        if self.omits_connections && uses_new_default(drops_connections) {
             ipvs.connections = Connections::Auto;
         }
         if ipvs.connections == Connections::Auto && ipvs.sync.is_none() {

@@ -1,17 +1,17 @@
-//! Finds the document keys that the previous release lacks. A key gets its level from `.since()` in its declaration.
+//! Finds the document keys that older agents or clients lack. A key gets its level from `.since()` in its declaration.
 //!
 //! An older agent would ignore such a key, so a document is committed only if the cluster version covers all of them.
 //! An older client would drop it.
 
-use std::collections::BTreeMap;
-
 use super::grammar::simple_fields::Settings;
 use super::{ipvs, pool, service, vip, vrrp};
-use crate::model::{Connections, Document, NewServers, NoQuorum, Pool, PoolSource, ServicePorts};
-use crate::version::{Feature, OLDEST};
-use crate::vrrp::Advert;
+use crate::model::{Connections, Document, NewServers, NoQuorum};
+use crate::version::{OLDEST, OLDEST_CLIENT};
 
-/// A key or command that requires a feature level above [`OLDEST`].
+/// The feature level of the values `adaptive` and `auto`.
+const AUTOMATIC_VALUES_LEVEL: u32 = 11;
+
+/// A key or command that requires a feature level above [`OLDEST_CLIENT`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Need {
     /// Path of the key: `pools[0].slow_start`.
@@ -22,34 +22,31 @@ pub struct Need {
     pub level: u32,
 }
 
-/// Lists the document's keys that the previous release lacks, in order.
+/// Lists the document's keys that the oldest client lacks, in order.
 #[must_use]
 pub fn needs(document: &Document) -> Vec<Need> {
     let mut needs =
         Vec::from_iter((document.fleet.no_quorum == NoQuorum::Adaptive).then(|| Need {
             path: "fleet.no_quorum".to_owned(),
             word: NoQuorum::Adaptive.name().to_owned(),
-            level: Feature::ADAPTIVE_QUORUM.level(),
+            level: AUTOMATIC_VALUES_LEVEL,
         }));
     needs.extend((document.fleet.ipvs.connections == Connections::Auto).then(|| Need {
         path: "fleet.ipvs.connections".to_owned(),
         word: Connections::Auto.name().to_owned(),
-        level: Feature::KEPT_CONNECTIONS.level(),
+        level: AUTOMATIC_VALUES_LEVEL,
     }));
     needs.extend(object_needs(|| "fleet.ipvs".to_owned(), &ipvs::SETTINGS, &document.fleet.ipvs));
     for (index, group) in document.vips.iter().enumerate() {
         needs.extend(object_needs(|| format!("vips[{index}]"), &vip::SETTINGS, group));
         needs.extend(object_needs(|| format!("vips[{index}].vrrp"), &vrrp::SETTINGS, &group.vrrp));
     }
-    needs.extend(large_advert_needs(document));
-    let ports = ServicePorts::new(document);
     for (index, pool) in document.pools.iter().enumerate() {
-        needs.extend(shared_pool_need(index, pool, &ports));
         needs.extend(object_needs(|| format!("pools[{index}]"), &pool::SETTINGS, pool));
         needs.extend((pool.new_servers == NewServers::Auto).then(|| Need {
             path: format!("pools[{index}].new_servers"),
             word: pool.new_servers.name().to_owned(),
-            level: Feature::CHECKED_NEW_SERVERS.level(),
+            level: AUTOMATIC_VALUES_LEVEL,
         }));
     }
     for (index, service) in document.services.iter().enumerate() {
@@ -58,36 +55,8 @@ pub fn needs(document: &Document) -> Vec<Need> {
     needs
 }
 
-/// Cluster version 10 allows 20 advertised addresses in a group, and in the groups of one virtual router.
-fn large_advert_needs(document: &Document) -> Vec<Need> {
-    let (mut needs, mut count_by_router) = (Vec::new(), BTreeMap::new());
-    for (index, vip) in document.vips.iter().enumerate().filter(|(_, vip)| !vip.is_routed()) {
-        let router = (vip.advert_interface(), vip.vrrp.vrid, vip.is_ipv6_only());
-        let router_count: &mut usize = count_by_router.entry(router).or_default();
-        *router_count += Advert::from_vip(vip).addresses.len();
-        let count = vip.advertised().len().max(*router_count);
-        needs.extend((count > 20).then(|| Need {
-            path: format!("vips[{index}].addresses"),
-            word: format!("{count} advertised addresses"),
-            level: Feature::LARGE_ADVERTS.level(),
-        }));
-    }
-    needs
-}
-
-/// Cluster version 10 allows a real server with port 0 only behind a firewall mark or a service on all ports.
-fn shared_pool_need(index: usize, pool: &Pool, ports: &ServicePorts) -> Option<Need> {
-    let PoolSource::Listed(listed) = &pool.source else { return None };
-    let server = listed.iter().position(|it| it.port == 0)?;
-    ports.has_single_port_service(&pool.name).then(|| Need {
-        path: format!("pools[{index}].real_servers[{server}].port"),
-        word: "0".to_owned(),
-        level: Feature::SHARED_POOLS.level(),
-    })
-}
-
 fn object_needs<T>(path: impl Fn() -> String, settings: &Settings<T>, model: &T) -> Vec<Need> {
-    let used = settings.bound.iter().filter(|it| it.level > OLDEST && !it.is_default(model));
+    let used = settings.bound.iter().filter(|it| it.level > OLDEST_CLIENT && !it.is_default(model));
     used.map(|setting| Need {
         path: format!("{}.{}", path(), setting.key.name),
         word: setting.display_value(model),
@@ -99,7 +68,11 @@ fn object_needs<T>(path: impl Fn() -> String, settings: &Settings<T>, model: &T)
 /// Returns the first of the document's keys with the highest feature level, if that is above [`OLDEST`].
 #[must_use]
 pub fn highest_need(document: &Document) -> Option<Need> {
-    needs(document).into_iter().rev().max_by_key(|need| need.level)
+    needs(document)
+        .into_iter()
+        .filter(|need| need.level > OLDEST)
+        .rev()
+        .max_by_key(|need| need.level)
 }
 
 /// Returns a key in `current` that a client of feature level `level` cannot know, and has not `sent` back.
@@ -114,6 +87,7 @@ mod tests {
     use crate::document::grammar::literal;
     use crate::document::grammar::simple_fields::Setting;
     use crate::document::{Key, Kind};
+    use crate::model::Pool;
 
     const NEWER: Settings<Pool> = Settings {
         bound: &[Setting::<Pool>::new(
@@ -121,7 +95,7 @@ mod tests {
             |pool| &pool.suspect,
             |pool| &mut pool.suspect,
         )
-        .since(Feature::new(OLDEST + 1, ""))],
+        .since(OLDEST + 1)],
         ..pool::SETTINGS
     };
 

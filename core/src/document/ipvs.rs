@@ -14,7 +14,6 @@ use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind, literal};
 use crate::model::ipvs::setting_named;
 use crate::model::{Connections, IpForward, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts};
-use crate::version::Feature;
 
 settings! {
     IPVS, SETTINGS: Ipvs { timeouts, sync, sysctls }
@@ -23,7 +22,7 @@ settings! {
     Key::new("sysctls", Kind::Map(&SYSCTLS), "Settings in `net.ipv4.vs`");
     Key::new("connections", Kind::Word(&CONNECTIONS),
         "Whether established connections survive a failover").defaults_to(literal!("drop"))
-        .in_files("`auto`, or `drop` below cluster version 11") => connections;
+        .in_files("`auto`") => connections;
     Key::new("notrack", Kind::Boolean,
         "Lets FINs and resets pass a director's firewall that drops invalid packets, as ufw and firewalld do. Implied \
          by `source_nat`").defaults_to(literal!(false)) => notrack.omit_default();
@@ -31,7 +30,7 @@ settings! {
         "Where directors with a NAT service turn on IP forwarding: on the interfaces towards the real servers, or on \
          all, as real servers need if they reach other networks through the directors")
         .default("as `replies`, or as `all` in a fleet that had NAT before cluster version 11")
-        => ip_forward.since(Feature::NARROW_FORWARDING);
+        => ip_forward.since(11);
 }
 
 settings! {

@@ -142,7 +142,7 @@ impl FleetView {
             groups: document.groups_in(set).map(|vip| vip.name.clone()).collect(),
             arbitrated: arbitrated.map(|vip| vip.name.clone()).collect(),
             policy: if set.is_default() { policy(state, voters) } else { Policy::Vrrp },
-            preemptive: !set.is_default() || state.rules().reports_fitness,
+            preemptive: true,
         }
     }
 

@@ -80,7 +80,7 @@ pub struct FleetView {
     pub arbitrated: BTreeSet<String>,
     /// The `no_quorum` policy.
     pub policy: Policy,
-    /// Whether all members send fitness reports, and preempt a faulty holder under `vrrp-fallback`.
+    /// Whether standbys preempt a faulty holder under `vrrp-fallback`. Only the simulator turns that off.
     pub preemptive: bool,
 }
 

@@ -7,7 +7,6 @@ use crate::command::AdaptiveStep;
 use crate::failover::policy;
 use crate::model::{Document, NoQuorum, NodeId};
 use crate::state::State;
-use crate::version::Feature;
 use crate::vrrp::no_quorum_fallback::Policy;
 
 /// Whether the leader is to commit `strict` with these voters, once the cluster version allows it.
@@ -39,7 +38,7 @@ pub fn next_step(
     config: Configuration<'_>,
     applied: &BTreeMap<NodeId, u64>,
 ) -> Option<AdaptiveStep> {
-    if state.allows(Feature::ADAPTIVE_QUORUM) && is_strict_due(state, config.voters) {
+    if is_strict_due(state, config.voters) {
         return Some(AdaptiveStep::Commit);
     }
     let rollout = state.adaptive_policy().rollout?;

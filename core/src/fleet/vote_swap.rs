@@ -6,13 +6,10 @@ use super::membership::{Configuration, desired_voters};
 use crate::document::sets_without_voter;
 use crate::model::{Member, NodeId, SetName};
 use crate::state::State;
-use crate::version::Feature;
 
 /// Why a node keeps its vote.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
-    #[error("moving its vote needs cluster version {}: run `lvsctl upgrade finalize`", Feature::VOTE_SWAP.level())]
-    ClusterVersion,
     #[error("it is not a director; the vote of a real server moves by itself")]
     NoDirector,
     #[error("it has no vote")]
@@ -63,7 +60,7 @@ pub fn check(
     if let Some(set) = unheld(&after).into_iter().find(|set| !unheld_before.contains(set)) {
         return Err(Obstacle::LastOfSet(set.clone()));
     }
-    if state.allows(Feature::VOTE_SWAP) { Ok(()) } else { Err(Obstacle::ClusterVersion) }
+    Ok(())
 }
 
 /// Returns a director that was declared down, and has caught up and votes. The leader then ends the declaration. Any

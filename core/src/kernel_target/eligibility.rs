@@ -289,7 +289,7 @@ fn relies_on_hashing(state: &State, service: &Service) -> bool {
         && service.persistence.timeout.is_zero()
         && ipvs.connections.are_kept()
         && ipvs.sync.is_none()
-        && state.allows(Feature::KEPT_CONNECTIONS)
+        && state.rules().stabilizes_hash_tables
         && has_several_directors(state)
 }
 

@@ -83,8 +83,7 @@ impl<'a> WeightScaler<'a> {
             fitted: BTreeMap::new(),
             fallback_factor: None,
         };
-        // Directors of the previous release must have the same table.
-        if service.scheduler == Scheduler::Mh && state.allows(Feature::KEPT_CONNECTIONS) {
+        if service.scheduler == Scheduler::Mh && state.rules().stabilizes_hash_tables {
             let in_table = || tier.assessments.iter().filter(|it| it.serving);
             let weights: Vec<u32> = in_table().map(|it| scaler.hashing_weight(it)).collect();
             let addresses = in_table().map(|it| it.real_server.socket_addr());

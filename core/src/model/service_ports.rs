@@ -28,11 +28,6 @@ impl ServicePorts {
         let agreed = self.0.get(pool).filter(|ports| ports.len() == 1);
         agreed.and_then(BTreeSet::first).copied().unwrap_or(0)
     }
-
-    /// Whether a service that listens on a single port uses `pool`.
-    pub(crate) fn has_single_port_service(&self, pool: &str) -> bool {
-        self.0.get(pool).is_some_and(|ports| ports.iter().any(|port| *port != 0))
-    }
 }
 
 /// Returns the IPVS destination of `real_server` in a service on `service_port`. Port 0 keeps the port that the client

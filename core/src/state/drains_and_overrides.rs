@@ -9,7 +9,6 @@ use super::override_map::{Drains, Overrides};
 use crate::command::{Drain, Place, Verdict};
 use crate::model::{Document, NodeId, RealServer};
 use crate::stored_text::is_rollback;
-use crate::version::Feature;
 
 /// All active drains and overrides.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -123,7 +122,7 @@ impl State {
     /// after its removal, or whose removal awaits confirmation, counts as listed. The first document ends none.
     #[must_use]
     pub fn places_cleared_by(&self, document: &Document, message: &str) -> Vec<Place> {
-        if !self.allows(Feature::FRESH_SERVERS) || is_rollback(message) || self.revision() == 0 {
+        if is_rollback(message) || self.revision() == 0 {
             return Vec::new();
         }
         let mut places = self.unmatched_places();

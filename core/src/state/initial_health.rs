@@ -7,7 +7,6 @@ use super::State;
 use super::port_changes::with_changed_port;
 use crate::health::Unhealthy;
 use crate::model::{NewServers, Pool, PoolIndex, RealServer};
-use crate::version::Feature;
 
 /// For each new real server: the names of the pools in which it starts as down.
 pub(super) struct UnprobedServers(BTreeMap<SocketAddr, Vec<String>>);
@@ -82,7 +81,7 @@ impl State {
         server: &RealServer,
         current: &BTreeSet<SocketAddr>,
     ) -> bool {
-        self.allows(Feature::SHARED_POOLS)
+        self.rules().keeps_health_across_ports
             && with_changed_port(server.socket_addr(), current)
                 .any(|it| self.health_fault(&pool.name, *it).is_none())
     }

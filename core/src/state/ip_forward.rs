@@ -4,9 +4,8 @@
 //! changes no document, and a file that omits the key must keep its effect, so the state remembers such a fleet. It
 //! never forgets, because a rollback to a document without the key must restore the forwarding too.
 
-use super::State;
+use super::{Rules, State};
 use crate::model::{Document, IpForward};
-use crate::version::Feature;
 
 impl State {
     /// Returns where directors with a NAT service turn on IP forwarding.
@@ -17,14 +16,14 @@ impl State {
 
     /// Returns what [`Self::ip_forward`] would be with this document.
     pub(crate) fn ip_forward_with(&self, document: &Document) -> IpForward {
-        let is_full = self.inherits_full_forwarding || !self.allows(Feature::NARROW_FORWARDING);
+        let is_full = self.inherits_full_forwarding || !self.rules().narrows_forwarding;
         let default = if is_full { IpForward::All } else { IpForward::Replies };
         document.fleet.ipvs.ip_forward.unwrap_or(default)
     }
 
     /// Must be called before the cluster version is raised to `level`.
     pub(super) fn inherit_full_forwarding(&mut self, level: u32) {
-        if self.allows(Feature::NARROW_FORWARDING) || level < Feature::NARROW_FORWARDING.level() {
+        if self.rules().narrows_forwarding || !Rules::at(level).narrows_forwarding {
             return;
         }
         let has_nat = |document: &Document| document.nat_services().next().is_some();

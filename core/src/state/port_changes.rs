@@ -8,7 +8,6 @@ use super::State;
 use super::override_map::PlaceMap;
 use crate::command::Place;
 use crate::model::{Document, PoolIndex, PoolSource, RealServer};
-use crate::version::Feature;
 
 /// Returns those of `others` that are `server` before or after such a change.
 pub(super) fn with_changed_port(
@@ -26,7 +25,7 @@ impl State {
         let (drains, overrides) =
             (&self.drains_and_overrides.drains, &self.drains_and_overrides.overrides);
         let names_port = drains.0.keys().chain(overrides.0.keys()).any(|it| it.port.is_some());
-        if !names_port || !self.allows(Feature::SHARED_POOLS) {
+        if !names_port || !self.rules().follows_port_changes {
             return;
         }
         let addresses = |source: &PoolSource| -> BTreeSet<SocketAddr> {

@@ -74,25 +74,18 @@ impl State {
         self.draining_pools == other.draining_pools
     }
 
-    /// Returns the drain of a change with this `message`, whose author has asked for `time`. Below cluster version 11,
-    /// nothing drains.
+    /// Returns the drain of a change with this `message`, whose author has asked for `time`. A rollback removes a
+    /// server that may be faulty, so persistent clients leave it at once.
     #[must_use]
     pub fn removal_drain(&self, time: Option<Duration>, message: &str) -> RemovalDrain {
         match time {
-            _ if !self.allows(Feature::REMOVAL_DRAIN) => RemovalDrain::Cut,
             Some(Duration::ZERO) => RemovalDrain::Cut,
             Some(time) => RemovalDrain::For(time),
             None if is_rollback(message) || !self.allows(Feature::PERSISTENT_DRAIN) => {
-                self.rollback_drain()
+                RemovalDrain::Default
             }
             None => RemovalDrain::DefaultAndPersistent,
         }
-    }
-
-    /// Returns the drain of a rollback. It removes a server that may be faulty, so persistent clients leave at once.
-    #[must_use]
-    pub const fn rollback_drain(&self) -> RemovalDrain {
-        if self.allows(Feature::REMOVAL_DRAIN) { RemovalDrain::Default } else { RemovalDrain::Cut }
     }
 
     /// Returns the real servers that start to drain if `document` becomes the next revision.

@@ -39,6 +39,12 @@ pub struct Rules {
     pub(super) ignores_idle_holder: bool,
     /// A real server that leaves its registry's maintenance mode gets a slow start.
     pub(super) starts_slowly_after_maintenance: bool,
+    /// Drains and overrides follow a real server whose port changes to or from 0.
+    pub(super) follows_port_changes: bool,
+    /// Such a real server stays healthy, instead of waiting for its first result.
+    pub(super) keeps_health_across_ports: bool,
+    /// NAT turns on IP forwarding only for replies, unless the fleet had NAT before.
+    pub(super) narrows_forwarding: bool,
     /// Under `new_servers: auto`, real servers wait only while the ready ones have the pool's quorum.
     pub(super) waits_only_with_quorum: bool,
     /// The health of a removed real server has no events.
@@ -49,13 +55,13 @@ pub struct Rules {
     /// Snapshots store earlier revisions as deltas. A reader infers the cluster version from that.
     pub stores_deltas: bool,
 
-    // The next three matter only under a leader at feature level 10, which leaves a lower cluster version in force.
-    /// The leader accepts readiness reports per item.
-    pub reports_item_readiness: bool,
-    /// Voters send probes to each other's lease port, so that missing probes show a broken link.
-    pub probes_links: bool,
-    /// Voters send fitness reports, and preempt a faulty holder under `vrrp-fallback`.
-    pub(crate) reports_fitness: bool,
+    // The next three matter only under a leader at feature level 11, which leaves cluster version 10 in force.
+    /// `mh` gets scaled weights, and keeps a drained real server that fails. All directors must have the same table.
+    pub(crate) stabilizes_hash_tables: bool,
+    /// An operator's certificate that names no role is a viewer's, and not an admin's.
+    pub defaults_to_viewer: bool,
+    /// The leader accepts reports of a machine's further addresses.
+    pub accepts_address_reports: bool,
 }
 
 impl Rules {
@@ -73,13 +79,16 @@ impl Rules {
             reports_operator_actions: version >= 9,
             ignores_idle_holder: version >= 10,
             starts_slowly_after_maintenance: version >= 10,
+            follows_port_changes: version >= 11,
+            keeps_health_across_ports: version >= 11,
+            narrows_forwarding: version >= 11,
             waits_only_with_quorum: version >= 12,
             ignores_removed_servers: version >= 12,
             adapts_to_all_members: version >= 12,
             stores_deltas: version >= 3,
-            reports_item_readiness: version >= 4,
-            probes_links: version >= 4,
-            reports_fitness: version >= 5,
+            stabilizes_hash_tables: version >= 11,
+            defaults_to_viewer: version >= 11,
+            accepts_address_reports: version >= 11,
         }
     }
 }
@@ -97,9 +106,10 @@ mod tests {
 
     /// The recorded logs cover the other rules. These have no effect on the state.
     #[test]
-    fn follower_reports_what_the_previous_release_expects_at_each_version() {
-        let reports = |it: Rules| [it.reports_item_readiness, it.probes_links, it.reports_fitness];
-        let expected = [[false, false, false], [true, true, false], [true, true, true]];
-        assert_eq!([3, 4, 5].map(Rules::at).map(reports), expected);
+    fn follower_acts_as_the_previous_release_does_at_each_version() {
+        let acts = |it: Rules| {
+            [it.stabilizes_hash_tables, it.defaults_to_viewer, it.accepts_address_reports]
+        };
+        assert_eq!([10, 11].map(Rules::at).map(acts), [[false; 3], [true; 3]]);
     }
 }

@@ -8,7 +8,6 @@ pub(crate) mod edit;
 pub(crate) mod get;
 pub(crate) mod history;
 pub(crate) mod lint;
-pub(crate) mod placeholders;
 pub(crate) mod plan;
 pub(crate) mod rollback;
 pub(crate) mod simulate;

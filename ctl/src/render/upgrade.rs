@@ -96,7 +96,7 @@ mod tests {
         };
         let expected = "\
 cluster version 3, not finalized: nodes can be downgraded to a release of feature level 3
-the first upgraded leader raises it to 10, which ends downgrades below 0.9.0
+the first upgraded leader raises it to 11, which ends downgrades below 0.10.0
 
 NODE   VERSION  COMMIT   LEVEL  STATE
 lvs-1  0.2.0    1a2b3c4      4  up to date

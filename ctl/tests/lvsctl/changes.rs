@@ -115,7 +115,7 @@ async fn service_subcommands_submit_the_edited_document() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drain_is_refused_below_cluster_version_11_unless_it_is_zero() {
+async fn drain_time_is_sent_with_the_change() {
     let (agent, recorded) = start_agent(Behaviour::Healthy).await;
     let lvsctl = async |arguments: &[&str]| {
         run_lvsctl(&[&["--insecure", "--endpoint", &agent], arguments].concat()).await
@@ -123,10 +123,6 @@ async fn drain_is_refused_below_cluster_version_11_unless_it_is_zero() {
     let (_directory, path) = write_temp_file(DOCUMENT);
     assert_eq!(lvsctl(&["apply", "-f", &path, "--drain", "0"]).await.code, 0);
     assert_eq!(recorded.lock().unwrap().last_apply.clone().unwrap().drain_ms, Some(0));
-
-    let refused = lvsctl(&["apply", "-f", &path, "--drain", "1s"]).await;
-    assert_eq!(refused.code, 1, "{}", refused.stderr);
-    assert!(refused.stderr.contains("`lvsctl drain SERVER --wait`"), "{}", refused.stderr);
 }
 
 #[tokio::test(flavor = "multi_thread")]

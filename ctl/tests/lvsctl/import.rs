@@ -60,7 +60,7 @@ async fn routed_import_is_a_valid_document() {
 #[tokio::test]
 async fn marks_get_their_vip_from_an_option() {
     let (_directory, path) = write_temp_file("-A -f 7 -s wrr\n-a -f 7 -r 192.0.2.3:0 -g -w 1\n");
-    let options = ["--strict", "--vip-interface", "eth0", "--vip-address", "192.0.2.1"];
+    let options = ["--vip-interface", "eth0", "--vip-address", "192.0.2.1"];
     let imported =
         run_lvsctl(&[&["import", "ipvsadm", path.as_str()][..], &options[..]].concat()).await;
     assert_eq!(imported.code, 0, "{}", imported.stderr);
@@ -104,8 +104,7 @@ async fn local_script_that_the_agent_would_refuse_fails_a_strict_import() {
     let assert_import = async |command: &str, code, expected: &str| {
         let (_directory, path) = write_temp_file(&tracking_conf(command));
         let out = format!("{path}.out");
-        let imported =
-            run_lvsctl(&["import", "keepalived", "--strict", "--out", &out, &path]).await;
+        let imported = run_lvsctl(&["import", "keepalived", "--out", &out, &path]).await;
         assert_eq!(imported.code, code, "{}", imported.stderr);
         assert!(imported.stderr.contains(expected), "{}", imported.stderr);
     };
@@ -136,8 +135,7 @@ async fn script_under_var_is_inspected() {
         std::fs::write(&script, content).unwrap();
         std::fs::set_permissions(&script, Permissions::from_mode(0o644)).unwrap();
         let out = directory.path().join(code.to_string()).display().to_string();
-        let imported =
-            run_lvsctl(&["import", "keepalived", "--strict", "--out", &out, &path]).await;
+        let imported = run_lvsctl(&["import", "keepalived", "--out", &out, &path]).await;
         assert_eq!(imported.code, code, "{}", imported.stderr);
     }
 }
@@ -163,12 +161,10 @@ async fn import_fails_if_tracking_is_written_nowhere_and_still_prints_the_docume
     };
     let accepted = import(&["--no-strict"]).await;
     assert_eq!(accepted.code, 0, "{}", accepted.stderr);
-    for options in [&[][..], &["--strict"], &["--no-strict", "--strict"]] {
-        let failed = import(options).await;
-        assert_eq!((failed.code, &failed.stdout), (3, &accepted.stdout), "{}", failed.stderr);
-        for expected in ["--out DIR", "add --no-strict"] {
-            assert!(failed.stderr.contains(expected), "{}", failed.stderr);
-        }
+    let failed = import(&[]).await;
+    assert_eq!((failed.code, &failed.stdout), (3, &accepted.stdout), "{}", failed.stderr);
+    for expected in ["--out DIR", "add --no-strict"] {
+        assert!(failed.stderr.contains(expected), "{}", failed.stderr);
     }
     assert_eq!(import(&["--out", &format!("{path}.out")]).await.code, 0);
 }

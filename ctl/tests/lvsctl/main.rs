@@ -570,7 +570,7 @@ async fn import_and_export_of_files_work_without_agent() {
     assert_eq!(imported.code, 0, "{}", imported.stderr);
     assert!(imported.stdout.contains("- \"192.0.2.1\""), "{}", imported.stdout);
     assert!(imported.stderr.contains("lvs.yaml:7  unknown"), "{}", imported.stderr);
-    let strict = run_lvsctl(&["import", "keepalived", "--strict", "--report", report, &path]).await;
+    let strict = run_lvsctl(&["import", "keepalived", "--report", report, &path]).await;
     assert_eq!(strict.code, 3, "{}", strict.stderr);
     assert!(strict.stderr.starts_with("error: the import is inexact"), "{}", strict.stderr);
     assert!(std::fs::read_to_string(report).unwrap().contains(r#""fate": "unknown""#));

@@ -45,7 +45,6 @@ async fn drain_closes_only_what_remains_at_the_deadline_and_only_if_asked() {
         (" --then close",               true,   3, 0, "closing after 1ms: syslog: 3 flows on lvs-1"),
         (" --then close",               true,   0, 0, "has no open connections left"),
         ("",                            true,   3, 8, "remain after 1ms: syslog: 3 flows on lvs-1"),
-        (" --then close",               false,  3, 1, "needs cluster version 11"),
         (" --then close --for-reboot",  false,  3, 8, "remain after 1ms"),
     ];
     for (options, closable, flows, code, expected) in cases {
@@ -70,13 +69,6 @@ async fn drain_fails_if_it_was_undone_before_it_could_be_closed() {
     fleet.agent.script.fail::<v1::DrainResponse>(Status::not_found("rs-1 is not drained"));
     (0..2).for_each(|_| respond_with_flows(&fleet, Some(3)));
     assert_eq!(fleet.run("drain rs-1 --wait --deadline 1ms --then close").await.code, 4);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn connections_are_not_shown_if_the_agent_has_ignored_the_filter() {
-    let output = Fleet::start().await.run("ipvs conns --node lvs-1 --client 192.0.2.7").await;
-    assert_eq!((output.code, output.stdout.as_str()), (1, ""));
-    assert!(output.stderr.contains("cannot filter the connections of lvs-1"), "{}", output.stderr);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,7 @@
 //! Checks that the commands, options and JSON fields of the released `lvsctl` still work.
 //!
 //! With `LVSMESH_RECORD=1`, each JSON command in `tests/upgrade/commands` gains the fields that
-//! `target/latest/lvsctl` prints and that are not yet recorded for that command.
+//! `target/previous/lvsctl` prints and that are not yet recorded for that command.
 
 use std::path::Path;
 
@@ -104,7 +104,7 @@ fn field_paths(value: &Value, prefix: &str) -> Vec<String> {
 /// Runs the previous lvsctl release with `arguments`. JSON fields in its output that the file `list` lacks are inserted
 /// there below the command `line`.
 async fn record_new_fields(list: &Path, line: &str, arguments: &[&str]) {
-    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/latest/lvsctl");
+    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/previous/lvsctl");
     let mut command = tokio::process::Command::new(program);
     command.args(arguments).env_clear();
     let Ok(json) = serde_json::from_str(&run_command(command).await.stdout) else { return };
@@ -127,8 +127,11 @@ async fn record_new_fields(list: &Path, line: &str, arguments: &[&str]) {
 async fn released_commands_are_accepted_and_keep_their_json_fields() {
     let (agent, _) = start_agent(Behaviour::AllFields).await;
     let directory = tempfile::tempdir().unwrap();
+    // `vip yield --priority 1` is not valid under the default policy.
+    let document = DOCUMENT.replacen("name: blue", "name: blue, no_quorum: auto", 1);
+    assert_ne!(document, DOCUMENT);
     let files = [
-        ("DOCUMENT", DOCUMENT),
+        ("DOCUMENT", document.as_str()),
         ("TABLE", "-A -t 192.0.2.1:80 -s wlc\n-a -t 192.0.2.1:80 -r 192.0.2.3:80 -g -w 1\n"),
         (
             "CONF",

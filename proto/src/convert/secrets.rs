@@ -25,15 +25,6 @@ impl v1::ApplyResponse {
     }
 }
 
-impl v1::PlanResponse {
-    /// Returns the plan without secrets.
-    #[must_use]
-    pub fn redacted(mut self) -> Self {
-        redact_changes(&mut self.changes);
-        self
-    }
-}
-
 fn redact_changes(lines: &mut [String]) {
     for line in lines {
         *line = redact_change(line);

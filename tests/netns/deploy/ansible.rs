@@ -100,14 +100,7 @@ fn the_role_passes_ansible_lint() {
 fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers() {
     let site = Site::boot_nodes(&MACHINES[..2]);
     let previous_package = format!("{REPOSITORY_ROOT}/target/previous-package/lvsmesh.deb");
-    let write_files = |package: &Path| {
-        write_guide_files(&site, package, "");
-        // In the previous release, these keys have other defaults.
-        let document = guide_code_block("automation", "yaml", 1)
-            .replace("name: web", "name: web, no_quorum: auto")
-            .replace("eth0", "eth0, attach: address");
-        fs::write(site.lab.directory("ansible").join("web.yaml"), document).unwrap();
-    };
+    let write_files = |package: &Path| write_guide_files(&site, package, "");
     write_files(previous_package.as_ref());
     assert_eq!(run_and_count_unchanged(&site, &["--check"]), 0);
     site.machine(A).run_ok("! command -v lvs-agent");

@@ -69,7 +69,7 @@ fn active_active_pair_is_replaced_and_each_vip_ends_where_it_was() {
     let [a, b] = [A, B].map(|name| {
         format!("{name}={}", fleet.lab.directory(name).join("keepalived.conf").display())
     });
-    let import = ["import", "keepalived", "--strict", "--fleet", FLEET, "--node", &a, "--node", &b];
+    let import = ["import", "keepalived", "--fleet", FLEET, "--node", &a, "--node", &b];
     let document = fleet.ctl.run(&import).expect_success();
     assert!(document.contains("failover_set: db"), "{document}");
 

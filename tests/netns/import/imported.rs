@@ -36,7 +36,6 @@ fn nonconforming_real_servers_are_healthy_except_for_unsupported_ciphers() {
     let import = fleet.ctl.run(&[
         "import",
         "keepalived",
-        "--strict",
         "--fleet",
         lvsmesh_tests::document::FLEET,
         file.to_str().unwrap(),

@@ -1,7 +1,7 @@
 //! A page of the web UI that stays open, in a real browser: through upgrades, through data that it cannot render, for
 //! days, and beside the page of another node.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use lvsmesh_tests::browser::{Browser, Key};
@@ -9,19 +9,13 @@ use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2};
 use lvsmesh_tests::{Fleet, eventually};
 
 use super::web_ui_on_call::{document, log_in, start_pair, start_pair_of};
+use crate::releases::upgrade::previous_release;
 
 const A: &str = LVS_1.0;
 /// The director whose web UI the browser shows.
 const B: &str = LVS_2.0;
 /// Longer than the page needs to reconnect to an agent that has restarted.
 const RECONNECT_TIME: Duration = Duration::from_secs(6);
-
-/// Returns the directory with the programs of the latest release.
-fn latest_release() -> PathBuf {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/latest");
-    assert!(directory.join("lvs-agent").exists(), "run `tests/upgrade/build latest` first");
-    directory
-}
 
 /// Applies a document, and returns a browser that shows a healthy fleet.
 fn open_page(fleet: &Fleet) -> Browser {
@@ -66,7 +60,7 @@ fn alter_messages(browser: &Browser, statement: &str) {
 
 #[test]
 fn page_that_stays_open_through_an_upgrade_reloads_itself_or_does_not_look_live() {
-    let (mut fleet, _servers) = start_pair_of(Some(latest_release()));
+    let (mut fleet, _servers) = start_pair_of(Some(previous_release()));
     let browser = open_page(&fleet);
 
     // The page of 0.10.0 cannot reload itself.
@@ -88,7 +82,7 @@ fn page_that_stays_open_through_an_upgrade_reloads_itself_or_does_not_look_live(
     // To the agent, the page is now that of an older build.
     drop(browser.run_script("document.documentElement.dataset.stream = '/stream/older'"));
     assert_reloads(&browser, || restart_with(&mut fleet, B, None));
-    assert_reloads(&browser, || restart_with(&mut fleet, B, Some(&latest_release())));
+    assert_reloads(&browser, || restart_with(&mut fleet, B, Some(&previous_release())));
 }
 
 #[test]

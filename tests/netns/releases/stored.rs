@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use lvsmesh_agent::raft::storage::{LogStore as _, RedbStore};
 use lvsmesh_common::text::{self, Text};
-use lvsmesh_core::version::{LEVEL, OLDEST};
+use lvsmesh_core::version::OLDEST;
 use lvsmesh_proto::backup;
 use lvsmesh_proto::convert::decode_snapshot;
 use lvsmesh_tests::agent::{Agent, Settings, stored_directory};
@@ -91,8 +91,8 @@ fn data_and_snapshot_of_a70289e_load_without_loss() {
 }
 
 #[test]
-fn data_and_snapshot_of_the_latest_release_load_without_loss() {
-    assert_loads_without_loss(&include_str!("../../upgrade/latest")[..7]);
+fn data_and_snapshot_of_the_previous_release_load_without_loss() {
+    assert_loads_without_loss(&include_str!("../../upgrade/previous")[..7]);
 }
 
 #[test]
@@ -199,17 +199,11 @@ fn comments_and_document(printed: &str) -> (String, lvsmesh_core::model::Documen
     (comments, lvsmesh_core::document::decode(&tree).expect("it is a document"))
 }
 
-/// Whether the fleet has raised its cluster version as far as it must, and no further than the latest release can.
-fn is_migrated(cluster_version: u64) -> bool {
-    (u64::from(OLDEST)..u64::from(LEVEL)).contains(&cluster_version)
-}
-
 /// Waits until the fleet has raised its cluster version, and compares its state with the recording `name`.
 fn assert_prints_what_was_recorded(ctl: &Lvsctl, name: &str) {
     eventually("the cluster version is raised", Duration::from_secs(30), || {
         let status = ctl.run(&["upgrade", "status", "-o", "json"]);
-        let version = (status.code == 0).then(|| parse(&status.out)["cluster_version"].as_u64());
-        version.flatten().is_some_and(is_migrated).then_some(())
+        (status.code == 0 && parse(&status.out)["cluster_version"] == OLDEST).then_some(())
     });
     let recorded = comments_and_document(&read_recorded(name, "document.yaml"));
     eventually("the agent has its state", Duration::from_secs(20), || {
@@ -243,7 +237,7 @@ fn assert_loads_without_loss(release: &str) {
 
     // The next start reads the migrated directory.
     agent.stop_with(Signal::SIGTERM);
-    assert!(is_migrated(stored_snapshot_version(&agent).into()));
+    assert_eq!(stored_snapshot_version(&agent), OLDEST);
     agent.start();
     assert_prints_what_was_recorded(&ctl, release);
 }

@@ -46,7 +46,7 @@ impl World {
             let is_settled_leader = leaders.contains(&node) && agent.raft.view().settled;
             if let Some(due) = due.filter(|_| is_settled_leader) {
                 let revision = agent.state.revision();
-                let fate = due.into_update(&agent.state, format!("node/node-{}", node + 1), 0);
+                let fate = due.into_update(format!("node/node-{}", node + 1), 0);
                 self.propose(node, &Command::Confirmation { revision, update: fate });
             }
         }

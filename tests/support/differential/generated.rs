@@ -93,8 +93,7 @@ fn import(lab: &Lab, configuration: &Configuration) -> CtlOutput {
         format!("--node={name}={}", file.display())
     });
     let out = format!("--out={}", lab.directory("imported").display());
-    let import =
-        ctl.run(&["import", "keepalived", "--strict", "--fleet", FLEET, &out, &first, &second]);
+    let import = ctl.run(&["import", "keepalived", "--fleet", FLEET, &out, &first, &second]);
     assert!(matches!(import.code, 0 | 3) && !import.err.contains("not imported"), "{}", import.err);
     import
 }

@@ -13,7 +13,6 @@ use lvsmesh_core::fleet::peer_identity::{Claim, FleetView, Identified, Mismatch}
 use lvsmesh_core::model::{self, NodeId};
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tokio::sync::watch;
@@ -311,7 +310,7 @@ fn authorize_operator(
     if !state.join_tokens().are_unused() && find_record().is_none() {
         return Err(CallError::Withdrawn { peer: peer.clone() });
     }
-    let is_implied_admin = !state.allows(Feature::VIEWER_BY_DEFAULT) && !names_role(certificate);
+    let is_implied_admin = !state.rules().defaults_to_viewer && !names_role(certificate);
     let role = if is_implied_admin { Admin } else { role };
     match rpc.grant_for_role(role, None) {
         Ok(Some(grant)) => Ok(grant),
@@ -450,15 +449,18 @@ where
                 .and_then(TlsConnectInfo::peer_certs);
             let leaf = certificates.as_ref().and_then(|chain| chain.first());
             let headers = request.headers();
+            let forwarded_for = ForwardedCaller::from_headers(headers);
             let mut call = RequestCredentials {
                 path: request.uri().path(),
                 certificate: leaf.map(CertificateDer::as_ref),
-                forwarded_for: ForwardedCaller::from_headers(headers),
+                forwarded_for: forwarded_for.as_ref().ok().cloned().flatten(),
                 claimed_identity: read_claimed_identity(headers),
                 addressed_node: read_callee(headers),
                 sender: None,
             };
-            (self.authorization.authorize(&mut call, &view), call.claimed_identity, call.sender)
+            let decision =
+                forwarded_for.and_then(|_| self.authorization.authorize(&mut call, &view));
+            (decision, call.claimed_identity, call.sender)
         };
         let (caller, grant, rpc) = match decision {
             Ok(decision) => decision,

@@ -12,7 +12,7 @@ use lvsmesh_core::kernel_target::{lost_persistence_warning, missing_role_warning
 use lvsmesh_core::model::{Document, Member};
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::{LEVEL, OLDEST};
+use lvsmesh_core::version::{LEVEL, OLDEST_CLIENT};
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::Request;
@@ -71,8 +71,12 @@ pub(crate) async fn validate_request(
     request: &v1::ApplyRequest,
     context: &CallContext,
 ) -> Result<Arc<Document>, CallError> {
-    if context.level.is_none_or(|level| level < OLDEST) {
-        return Err(CallError::OlderClient { level: context.level, needed: OLDEST, key: None });
+    if context.level.is_none_or(|level| level < OLDEST_CLIENT) {
+        return Err(CallError::OlderClient {
+            level: context.level,
+            needed: OLDEST_CLIENT,
+            key: None,
+        });
     }
     validate_message_len(&request.message)?;
     validate_request_id(&request.request_id)?;
@@ -158,7 +162,7 @@ pub(crate) async fn apply_on_leader(
     }
     loop {
         let state = changes.fleet.applied_state();
-        let client_level = context.level.unwrap_or(OLDEST);
+        let client_level = context.level.unwrap_or(OLDEST_CLIENT);
         refuse_dropped_key(&state, document, client_level)?;
         validate_change(&state, document).await?;
         removed_set_check::check(&changes.fleet, document).await?;

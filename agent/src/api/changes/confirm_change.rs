@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lvsmesh_core::command::{Command, ConfirmationUpdate, Outcome, Rejection};
+use lvsmesh_core::command::{Command, ConfirmationUpdate, Outcome, Rejection, RemovalDrain};
 use lvsmesh_core::events::ROLLBACK_REQUESTED;
 use lvsmesh_core::model::text;
 use lvsmesh_kernel::clock::unix_ms;
@@ -149,7 +149,7 @@ async fn propose_rollback(
             format!("{author}{ROLLBACK_REQUESTED}: {}", message.replace(char::is_control, " "))
         }
     };
-    let drain = fleet.applied_state().rollback_drain();
+    let drain = RemovalDrain::Default;
     let fate = ConfirmationUpdate::TakenBack { author, why, unix_ms: unix_ms(), drain };
     let command = Command::Confirmation { revision: request.revision, update: fate };
     // The audit description is empty, because the history records the rollback.

@@ -112,8 +112,7 @@ async fn forward_plan(
     request: &v1::PlanRequest,
 ) -> Result<v1::PlanResponse, Status> {
     let request = context.request(request.clone());
-    // A leader at feature level 10 returns secrets unredacted.
-    channels.control_client(leader).plan(request).await.map(|it| it.into_inner().redacted())
+    channels.control_client(leader).plan(request).await.map(tonic::Response::into_inner)
 }
 
 /// Plans from this node's applied state.

@@ -29,7 +29,7 @@ pub(super) async fn predict(
     let drain = requested(state, drain_ms, message);
     let job = move |state: &State, document: &Document| {
         if drain_ms > Some(0) {
-            drain_request::check(state.cluster_version(), state.declared_document(), document)?;
+            drain_request::check(state.declared_document(), document)?;
         }
         Ok(state.removals_started_by(document, drain))
     };

@@ -1,6 +1,5 @@
 //! `lvsctl upgrade status` and `lvsctl upgrade finalize`.
 
-use lvsmesh_core::doctor::roleless_operators_warning;
 use lvsmesh_core::document::feature_level::Need;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::version::{Feature, LEVEL};
@@ -12,7 +11,7 @@ use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::reports::node_status::NodeError;
 
-pub(crate) async fn upgrade_status(fleet: &FleetHandle, has_tls: bool) -> v1::GetUpgradeResponse {
+pub(crate) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeResponse {
     let mut reports = fleet.query_members().await;
     let state = fleet.applied_state();
     let node = |member: &Member| {
@@ -36,7 +35,7 @@ pub(crate) async fn upgrade_status(fleet: &FleetHandle, has_tls: bool) -> v1::Ge
         latest: LEVEL,
         nodes: state.members().map(node).collect(),
         pending: pending.map(Feature::benefit).map(str::to_owned).collect(),
-        warnings: Vec::from_iter(roleless_operators_warning(&state).filter(|_| has_tls)),
+        warnings: Vec::new(),
     }
 }
 

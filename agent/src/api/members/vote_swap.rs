@@ -5,7 +5,6 @@ use std::time::Duration;
 use lvsmesh_core::command::Command;
 use lvsmesh_core::fleet::vote_swap::{self, Obstacle};
 use lvsmesh_core::model::Member;
-use lvsmesh_core::version::Feature;
 use lvsmesh_proto::v1;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -23,10 +22,6 @@ pub(super) async fn swap_vote(
     context: &CallContext,
     director: &Member,
 ) -> Result<v1::DeclareNodeDownResponse, CallError> {
-    // An older leader would take the request for that of a pair's survivor.
-    if !fleet.applied_state().allows(Feature::VOTE_SWAP) {
-        return Err(refusal(director, &Obstacle::ClusterVersion));
-    }
     let message = v1::DeclareNodeDownRequest { name: director.name.clone() };
     let on_leader = || swap_on_leader(fleet, context, director);
     fleet

@@ -485,8 +485,7 @@ implement_service!(
             &self,
             _: Request<v1::GetUpgradeRequest>,
         ) -> Result<v1::GetUpgradeResponse, CallError> {
-            let has_tls = self.handles.doctor.credentials.is_some();
-            Ok(upgrade::upgrade_status(&self.handles.fleet, has_tls).await)
+            Ok(upgrade::upgrade_status(&self.handles.fleet).await)
         }
 
         async fn finalize_upgrade(

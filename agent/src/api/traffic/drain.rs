@@ -12,7 +12,6 @@ use lvsmesh_core::kernel_target;
 use lvsmesh_core::kernel_target::UndrainOutlook;
 use lvsmesh_core::model::{Member, RealServer, Scheduler, VipIndex};
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use lvsmesh_core::vrrp::Master;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
@@ -53,7 +52,7 @@ async fn execute_drain(
 ) -> Result<v1::DrainResponse, CallError> {
     let author = context.author.as_str();
     let state = fleet.serving.state();
-    close::check_request(&state, request)?;
+    close::check_request(request)?;
     let mut places = parse_targets(&state, request)?;
     let for_reboot = request.for_reboot;
     if for_reboot || context.only.is_some() {
@@ -61,7 +60,7 @@ async fn execute_drain(
     }
     let selected = select_real_servers(&state, &places, request)?;
     let mut response = v1::DrainResponse {
-        closable: state.allows(Feature::CLOSED_DRAINS),
+        closable: true,
         checked: request.undo && request.if_healthy,
         changed: Some(begins_or_ends_drain(&state, &places, &selected, request)),
         director: named_director(&state, &request.what, &places),

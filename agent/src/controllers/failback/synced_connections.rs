@@ -73,7 +73,7 @@ where
     L: Future<Output = Result<Comparison, String>>,
     C: Future<Output = Result<BTreeMap<String, u64>, String>>,
 {
-    let request = CompareRequest { accepts_partial: true, ..CompareRequest::default() };
+    let request = CompareRequest::default();
     let Comparison::Partial(standby) = compare_lists(request.clone()).await? else { return Ok(()) };
     let own = own_counters().await?;
     check_sync_counters(&own, &standby)?;

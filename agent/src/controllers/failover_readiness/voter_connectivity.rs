@@ -32,10 +32,7 @@ impl LinkTester {
     /// Tests each link once, and returns the broken links. Returns `None` until enough rounds have run to detect one.
     pub(super) async fn run_round(&mut self, fleet: &FleetHandle) -> Option<Links> {
         let (state, voters) = (fleet.applied_state(), fleet.raft.status.borrow().voters.clone());
-        let supports_probes = state.rules().probes_links;
-        if supports_probes {
-            fleet.lease.inputs.send_command(LeaseCommand::Probe);
-        }
+        fleet.lease.inputs.send_command(LeaseCommand::Probe);
         let others =
             voters.iter().filter(|id| **id != fleet.identity.id).filter_map(|id| state.member(*id));
         let ping_results =
@@ -47,11 +44,8 @@ impl LinkTester {
             let FailureCounts { failed_grpc_pings, missed_udp_probes } =
                 previous.get(&id).copied().unwrap_or_default();
             let failed_grpc_pings = if responded { 0 } else { failed_grpc_pings.saturating_add(1) };
-            let missed_udp_probes = if supports_probes && !probe_senders.contains(&id) {
-                missed_udp_probes.saturating_add(1)
-            } else {
-                0
-            };
+            let missed_udp_probes =
+                if probe_senders.contains(&id) { 0 } else { missed_udp_probes.saturating_add(1) };
             self.consecutive_failures
                 .insert(id, FailureCounts { failed_grpc_pings, missed_udp_probes });
         }

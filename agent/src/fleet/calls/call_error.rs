@@ -75,10 +75,6 @@ pub enum CallError {
     /// A drain or a removal would leave a routed VIP group without a director.
     #[error("{name} is the last director of VIP group {group} that is not drained")]
     LastDirector { name: String, group: String },
-    #[error(
-        "`{what}` needs cluster version {needed}, but the fleet has {current}; nothing was changed"
-    )]
-    NotFinalized { what: &'static str, needed: u32, current: u32 },
     /// The node to be removed is the holder, and no successor could serve the VIPs.
     #[error("removing {name} would cause an outage: {reason}")]
     Indispensable { name: String, reason: String },
@@ -358,7 +354,6 @@ impl CallError {
             Self::Unfit { .. }
             | Self::Needed { .. }
             | Self::LastDirector { .. }
-            | Self::NotFinalized { .. }
             | Self::Indispensable { .. }
             | Self::NotDeclaredDown { .. }
             | Self::TooNew { .. }
@@ -444,7 +439,6 @@ impl CallError {
                 "upgrade lvsctl; a gRPC client must be built from this release's protos, and send the metadata \
                  `lvsmesh-level: {LEVEL}`"
             )),
-            Self::NotFinalized { .. } => Some("upgrade every node, and run `lvsctl upgrade finalize`".to_owned()),
             Self::LastDirector { .. } => Some("first undrain another director, add one to the group, or delete the group; nothing was changed".to_owned()),
             Self::NotDeclaredDown { .. } => Some(
                 "nothing was changed. `lvsctl status` shows which nodes are running; if one is gone for good, see \
@@ -589,7 +583,6 @@ impl CallError {
             | Self::Unfit { .. }
             | Self::Needed { .. }
             | Self::LastDirector { .. }
-            | Self::NotFinalized { .. }
             | Self::Indispensable { .. }
             | Self::NotDeclaredDown { .. }
             | Self::TooNew { .. }

@@ -10,7 +10,7 @@ use http::HeaderMap;
 use lvsmesh_core::command::{Command, Outcome};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::pki::operators::OperatorRole;
-use lvsmesh_core::version::{LEVEL, OLDEST};
+use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::version;
 use tokio::time::Instant;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -174,8 +174,7 @@ impl CallContext {
         if let Some(from) = self.from.and_then(|from| from.to_string().parse().ok()) {
             metadata.insert(SOURCE_ADDRESS_HEADER, from);
         }
-        // A leader at feature level 10 would hide document keys from a client below that level.
-        version::set_client_level(metadata, self.level.unwrap_or(LEVEL).max(OLDEST));
+        version::set_client_level(metadata, self.level.unwrap_or(LEVEL));
         propagate::inject(metadata);
         request
     }
@@ -186,22 +185,22 @@ impl CallContext {
 pub(crate) struct ForwardedCaller {
     /// Identity of the caller, as reported by the forwarding agent.
     pub(crate) author: String,
-    /// The caller's role. `Admin` if the forwarding agent names none, and `Viewer` if only a later version knows it.
+    /// The caller's role. `Viewer` if only a later version knows it.
     pub(crate) role: OperatorRole,
 }
 
 impl ForwardedCaller {
-    /// Returns `None` if the call was not forwarded.
-    pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
-        let role = match headers.get(ROLE_HEADER) {
-            None => OperatorRole::Admin,
-            Some(role) => {
-                role.to_str().ok().and_then(OperatorRole::named).unwrap_or(OperatorRole::Viewer)
-            }
-        };
+    /// Returns `None` if the call was not forwarded. Fails if it was, and names no role.
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Option<Self>, CallError> {
+        if !headers.contains_key(FORWARDED_HEADER) {
+            return Ok(None);
+        }
+        let missing = || CallError::invalid_field(ROLE_HEADER, "a forwarded call must have it");
+        let role = headers.get(ROLE_HEADER).ok_or_else(missing)?;
+        let role = role.to_str().ok().and_then(OperatorRole::named).unwrap_or(OperatorRole::Viewer);
         let author =
             forwarded_author(&MetadataMap::from_headers(headers.clone())).unwrap_or_default();
-        headers.contains_key(FORWARDED_HEADER).then_some(Self { author, role })
+        Ok(Some(Self { author, role }))
     }
 }
 
@@ -476,22 +475,24 @@ mod tests {
     }
 
     #[test]
-    fn forwarded_role_defaults_to_admin_if_missing_and_to_viewer_if_unknown() {
+    fn forwarded_call_without_a_role_is_refused_and_an_unknown_role_is_a_viewer() {
         let forwarded_role = |pairs: &[(&'static str, &'static str)]| {
             let pairs = pairs.iter().map(|(name, value)| {
                 (http::HeaderName::from_static(name), http::HeaderValue::from_static(value))
             });
-            ForwardedCaller::from_headers(&pairs.collect()).map(|caller| caller.role)
+            ForwardedCaller::from_headers(&pairs.collect())
+                .map(|it| it.map(|it| it.role))
+                .map_err(drop)
         };
-        assert_eq!(forwarded_role(&[(ROLE_HEADER, "admin")]), None, "nobody has passed it on");
-        assert_eq!(forwarded_role(&[(FORWARDED_HEADER, "1")]), Some(OperatorRole::Admin));
+        assert_eq!(forwarded_role(&[(ROLE_HEADER, "admin")]), Ok(None), "nobody has passed it on");
+        assert_eq!(forwarded_role(&[(FORWARDED_HEADER, "1")]), Err(()));
         assert_eq!(
             forwarded_role(&[(FORWARDED_HEADER, "1"), (ROLE_HEADER, "editor")]),
-            Some(OperatorRole::Editor)
+            Ok(Some(OperatorRole::Editor))
         );
         assert_eq!(
             forwarded_role(&[(FORWARDED_HEADER, "1"), (ROLE_HEADER, "boss")]),
-            Some(OperatorRole::Viewer)
+            Ok(Some(OperatorRole::Viewer))
         );
     }
 

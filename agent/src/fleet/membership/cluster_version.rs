@@ -2,12 +2,11 @@
 //!
 //! A node exits when it reads a log entry above its feature level, because its state would otherwise diverge.
 
-use lvsmesh_core::command::{AdaptiveStep, Command};
+use lvsmesh_core::command::Command;
 use lvsmesh_core::document::feature_level::{Need, highest_need};
-use lvsmesh_core::fleet::adaptive_quorum::is_strict_due;
 use lvsmesh_core::model::Document;
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::{Feature, OLDEST};
+use lvsmesh_core::version::OLDEST;
 use tokio::sync::RwLockReadGuard;
 
 use crate::fleet::calls::call_error::CallError;
@@ -72,11 +71,6 @@ impl FleetHandle {
         let command = Some(Box::new(Command::Finalize { level }));
         self.leader.propose(Command::Audited { record: act, command }).await?;
         tracing::info!(from, to = level, author = context.author, "cluster version raised");
-        // A document with `adaptive` may follow at once, and must not pass through the fallback.
-        let is_strict_due = is_strict_due(&self.applied_state(), &self.raft.status.borrow().voters);
-        if is_strict_due && level >= Feature::ADAPTIVE_QUORUM.level() {
-            self.leader.propose(Command::Adapt(AdaptiveStep::Commit)).await?;
-        }
         Ok(Some(from))
     }
 

@@ -8,7 +8,7 @@ use super::scalars::Field;
 use super::validation_error::Faults;
 use super::validation_rules::Findings;
 use super::value::Value;
-use crate::version::{Feature, OLDEST};
+use crate::version::OLDEST_CLIENT;
 
 /// Declares the keys of a document map. `=> FIELD` binds a key to a model field, optionally followed by [`Setting`]
 /// method calls. The braces list the fields that are read by hand, with a placeholder if the type has no default. A new
@@ -43,7 +43,7 @@ pub(crate) use settings;
 /// Binds one document key to a field of the model `T`.
 pub(crate) struct Setting<T> {
     pub(crate) key: Key,
-    /// The first feature level that supports the key, but at least [`OLDEST`].
+    /// The first feature level that supports the key, but at least [`OLDEST_CLIENT`].
     pub(crate) level: u32,
     writes_default: fn(&T) -> bool,
     is_appended: bool,
@@ -60,7 +60,7 @@ impl<T> Setting<T> {
     ) -> Self {
         Self {
             key,
-            level: OLDEST,
+            level: OLDEST_CLIENT,
             writes_default: |_| true,
             is_appended: false,
             should_write: |_| true,
@@ -69,10 +69,9 @@ impl<T> Setting<T> {
         }
     }
 
-    /// Marks a key that the previous release lacks. Replace the call by [`Self::appended`] when the feature is deleted.
-    #[cfg_attr(not(test), allow(dead_code, reason = "not every release adds a key"))]
-    pub(crate) const fn since(self, feature: Feature) -> Self {
-        Self { level: feature.level(), ..self.appended() }
+    /// Marks a key that agents and clients below this feature level lack.
+    pub(crate) const fn since(self, level: u32) -> Self {
+        Self { level, ..self.appended() }
     }
 
     /// Marks a key that is newer than its map. It is omitted at its default, and its changes are listed last.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::*;
-use crate::document::feature_level::highest_need;
-use crate::model::{Attach, Connections, NewServers, NoQuorum, Scheduler, SchedulerFlag};
+use crate::document::feature_level::needs;
+use crate::model::{Attach, Connections, NoQuorum, Scheduler, SchedulerFlag};
 use crate::version::{LEVEL, OLDEST};
 
 fn file(changes: &[(&str, Value)]) -> Value {
@@ -69,13 +69,15 @@ fn existing_group_keeps_its_mode_and_the_plan_says_so() {
 }
 
 #[test]
-fn omitted_keys_never_raise_the_cluster_version() {
+fn unchanged_file_keeps_its_meaning_until_the_upgrade_is_finalized() {
     let draft = Draft::read(&file(&[])).unwrap();
-    let (old, new) = (draft.for_fleet(&Document::default(), OLDEST), draft.for_new_fleet());
-    assert_eq!((old.pools[0].new_servers, highest_need(&old)), (NewServers::Up, None));
-    assert_eq!(new.pools[0].new_servers, NewServers::Auto);
-    assert_eq!([old.fleet.no_quorum, new.fleet.no_quorum], [NoQuorum::Strict, NoQuorum::Adaptive]);
-    assert_eq!(highest_need(&new).map(|need| need.level), Some(11));
+    let old = draft.for_fleet(&Document::default(), OLDEST - 1);
+    assert_eq!((old.services[0].scheduler, needs(&old)), (Scheduler::Wlc, Vec::new()));
+    let new = draft.for_new_fleet();
+    assert_eq!(needs(&new).len(), 3, "`no_quorum`, `connections` and `new_servers`");
+    assert_eq!(draft.for_fleet(&old, OLDEST), old);
+    assert_eq!(draft.for_fleet(&new, OLDEST), new);
+    assert_eq!(draft.for_fleet(&old, LEVEL), new);
 }
 
 #[test]

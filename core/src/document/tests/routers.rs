@@ -110,25 +110,6 @@ fn group_advertises_what_fits_into_an_advert() {
 }
 
 #[test]
-fn more_than_20_advertised_addresses_need_level_11() {
-    let group = |interface: &str, prefix: &str, count: usize| {
-        let mut vip = model::Vip::new(interface, interface, 1, numbered_addresses(prefix, count));
-        vip.vrrp.interface = Some("eth0".to_owned());
-        vip
-    };
-    let needed_by = |vips: Vec<model::Vip>| {
-        let document = Document { vips, ..Document::default() };
-        let needs = feature_level::needs(&document).into_iter();
-        Vec::from_iter(needs.filter(|it| it.path.starts_with("vips")).map(|it| it.path)).concat()
-    };
-    let large = group("eth0", "10.0.0.", 30);
-    assert_eq!(needed_by(vec![model::Vip { excluded: 10, ..large.clone() }]), "");
-    assert_eq!(needed_by(vec![large]), "vips[0].addresses");
-    let router = vec![group("eth0", "10.0.0.", 20), group("eth1", "10.0.1.", 1)];
-    assert_eq!(needed_by(router), "vips[1].addresses");
-}
-
-#[test]
 fn advert_interface_is_refused_with_a_virtual_mac() {
     let groups = tree!([{
         name: "a", addresses: ["192.0.2.1"], interface: "eth0", vrrp: { vrid: 1, interface: "eth1", virtual_mac: true },

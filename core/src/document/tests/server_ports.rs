@@ -1,7 +1,6 @@
 //! Real servers that omit their port.
 
 use super::*;
-use crate::document::feature_level::highest_need;
 use crate::model::PoolSource;
 
 /// Returns a document whose real server has no port, behind a service on port 80 and the service `other`.
@@ -19,29 +18,29 @@ fn https() -> Value {
     tree!({ name: "tls", vip: "web", port: 443, pool: "web" })
 }
 
-fn port_and_level(tree: &Value, pool: usize) -> (u16, Option<u32>) {
+fn first_port(tree: &Value, pool: usize) -> u16 {
     let document = decode(tree).unwrap();
     assert_eq!(decode(&encode(&document)).unwrap(), document);
     let PoolSource::Listed(listed) = &document.pools[pool].source else { panic!("not listed") };
-    (listed[0].port, highest_need(&document).map(|need| need.level))
+    listed[0].port
 }
 
 #[test]
-fn omitted_port_is_that_of_the_services_and_needs_level_11_only_if_they_differ() {
+fn omitted_port_is_that_of_the_services_unless_they_differ() {
     let udp = || tree!({ name: "udp", vip: "web", protocol: "udp", port: 80, pool: "web" });
     let marked = || tree!({ name: "marked", vip: "web", fwmark: 7, pool: "web" });
-    assert_eq!(port_and_level(&with_second_service(udp(), &[]), 0), (80, None));
-    assert_eq!(port_and_level(&with_second_service(https(), &[]), 0), (0, Some(11)));
-    assert_eq!(port_and_level(&with_second_service(marked(), &[]), 0), (0, Some(11)));
+    assert_eq!(first_port(&with_second_service(udp(), &[]), 0), 80);
+    assert_eq!(first_port(&with_second_service(https(), &[]), 0), 0);
+    assert_eq!(first_port(&with_second_service(marked(), &[]), 0), 0);
     let only_marked = [("services", Value::List(vec![marked()]))];
-    assert_eq!(port_and_level(&with_second_service(udp(), &only_marked), 0), (0, None));
+    assert_eq!(first_port(&with_second_service(udp(), &only_marked), 0), 0);
 
     let sorry = [
         ("pools.0.sorry", tree!("spare")),
         ("pools.1", tree!({ name: "spare", real_servers: [{ address: "10.0.0.9" }] })),
     ];
-    assert_eq!(port_and_level(&with_second_service(udp(), &sorry), 1), (80, None));
-    assert_eq!(port_and_level(&with_second_service(https(), &sorry), 1), (0, Some(11)));
+    assert_eq!(first_port(&with_second_service(udp(), &sorry), 1), 80);
+    assert_eq!(first_port(&with_second_service(https(), &sorry), 1), 0);
 }
 
 #[test]

@@ -40,14 +40,6 @@ fn strict_needs_three_voters_of_which_two_are_directors() {
 }
 
 #[test]
-fn nothing_is_committed_below_the_cluster_version() {
-    let mut fleet = TestFleet::new("ddr", NoQuorum::Strict);
-    fleet.state = State::from_parts(Parts { version: 10, ..fleet.state.parts() }).unwrap();
-    assert_eq!(next_step(&fleet.state, fleet.config(), &fleet.matched), None);
-    assert_eq!(weakened_policy(&fleet.state, &fleet.voters, &document(NoQuorum::Adaptive)), None);
-}
-
-#[test]
 fn strict_is_reported_once_every_director_has_applied_it_and_stored_the_barrier() {
     let mut fleet = TestFleet::new("ddr", NoQuorum::Adaptive);
     let since = fleet.state.applied() + 1;

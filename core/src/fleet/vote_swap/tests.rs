@@ -4,7 +4,6 @@ use crate::failover::policy;
 use crate::fleet::membership::{Change, UnavailableMembers, next_change};
 use crate::fleet::test_fleet::{TestFleet, candidate, document, ids};
 use crate::model::NoQuorum;
-use crate::state::Parts;
 
 /// Takes the leader's steps, and asserts that none changes the policy in force.
 fn settle(fleet: &mut TestFleet) {
@@ -98,10 +97,6 @@ fn swap_is_refused_unless_it_helps() {
     );
     fleet.heard.remove(&NodeId(4));
     assert_eq!(declare_down(&mut fleet, 2), Err(Obstacle::NoSubstitute));
-
-    let mut fleet = new("ddrr");
-    fleet.state = State::from_parts(Parts { version: 10, ..fleet.state.parts() }).unwrap();
-    assert_eq!(declare_down(&mut fleet, 2), Err(Obstacle::ClusterVersion));
 
     let (mut fleet, mut with_set) = (new("ddrr"), document(NoQuorum::Auto));
     with_set.vips[0].failover_set = SetName::new("db");

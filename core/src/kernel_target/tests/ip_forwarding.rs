@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::*;
 use crate::doctor::{check_full_forwarding, full_forwarding_warning};
-use crate::document::feature_level::highest_need;
 use crate::kernel_diff::ip_forwarding::Family;
 use crate::state::Parts;
 
@@ -36,7 +35,6 @@ fn new_fleet_forwards_only_replies_unless_the_key_asks_for_all() {
         let fleet = TestFleet::new(nat_document(key));
         assert_eq!(forwards_everything(&fleet), is_full, "{key:?}");
         assert_eq!(check_full_forwarding(&fleet.state), None);
-        assert_eq!(highest_need(&nat_document(key)).map(|need| need.level), key.map(|_| 11));
     }
 }
 

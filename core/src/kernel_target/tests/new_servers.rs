@@ -109,8 +109,8 @@ fn replacement_waits_below_cluster_version_12_as_on_the_directors_of_that_releas
 fn pool_regains_its_quorum_at_the_raise_as_it_does_on_a_replica_that_loads_a_snapshot() {
     let mut fleet = TestFleet::new(with_quorum(&[21, 22], 3, 1));
     fleet.set_cluster_version(11);
-    fleet.apply_document(with_quorum(&[21, 23, 24], 3, 1));
+    fleet.apply_document(with_quorum(&[21, 23, 24, 25], 3, 1));
     fleet.run_command(Command::Finalize { level: 12 });
     assert_eq!(State::from_parts(fleet.state.parts()).as_ref(), Ok(&fleet.state));
-    assert_eq!(serving(&fleet), [21, 23, 24]);
+    assert_eq!(serving(&fleet), [21, 23, 24, 25]);
 }

@@ -57,13 +57,12 @@ fn count_drains_and_overrides(fleet: &Fixture) -> (usize, usize) {
 
 #[test]
 fn added_address_loses_its_old_drain_and_override_except_in_a_rollback() {
-    let cases = [(11, "", (1, 0)), (11, "rollback to revision 1: oops", (2, 1)), (10, "", (2, 1))];
-    for (level, message, expected) in cases {
-        let mut fleet = fleet_at(level);
+    for (message, expected) in [("", (1, 0)), ("rollback to revision 1: oops", (2, 1))] {
+        let mut fleet = fleet_at(LEVEL);
         change(&mut fleet, &[1], "");
         assert_eq!(count_drains_and_overrides(&fleet), (2, 1));
         change(&mut fleet, &[1, 2], message);
-        assert_eq!(count_drains_and_overrides(&fleet), expected, "{level} {message}");
+        assert_eq!(count_drains_and_overrides(&fleet), expected, "{message}");
     }
 }
 

@@ -81,15 +81,6 @@ fn removed_server_keeps_its_place_and_checks_but_no_weight_until_its_drain_ends(
 }
 
 #[test]
-fn nothing_drains_below_cluster_version_11() {
-    let mut fleet = Fixture::new();
-    fleet.apply_command(Command::Finalize { level: 10 });
-    fleet.apply_command(apply_document_command(document(&[1, 2]), None));
-    change(&mut fleet, &document(&[1]), None);
-    assert_eq!(tables(&fleet), [[11]]);
-}
-
-#[test]
 fn server_that_is_added_again_keeps_its_override_only_while_it_drains() {
     let mut fleet = fleet_with(document(&[1, 2]));
     override_server_2(&mut fleet);

@@ -3,7 +3,7 @@
 use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document::{self, Draft, Value};
 use lvsmesh_core::model::{Connections, Document, NoQuorum};
-use lvsmesh_core::version::Feature;
+use lvsmesh_core::version::OLDEST;
 use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::control_client::ControlClient;
 
@@ -168,10 +168,9 @@ async fn empty_document(client: &Client, cluster_version: u32) -> Result<Documen
 /// Returns the document that the first change of a fleet starts from.
 fn first_document(fleet: String, cluster_version: u32) -> Document {
     let mut document = Document::default();
-    if cluster_version >= Feature::ADAPTIVE_QUORUM.level() {
+    // A leader of the previous release may leave a lower version in force, which these values would raise.
+    if cluster_version >= OLDEST {
         document.fleet.no_quorum = NoQuorum::Adaptive;
-    }
-    if cluster_version >= Feature::KEPT_CONNECTIONS.level() {
         document.fleet.ipvs.connections = Connections::Auto;
     }
     document.fleet.name = fleet;

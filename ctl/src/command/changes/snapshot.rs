@@ -174,7 +174,6 @@ async fn restore_snapshot(
         return Err(Failure::no_quorum("no quorum: nothing can be restored")
             .with_hint("`lvsctl status` shows which nodes are reachable; docs/recovery.md explains how to recover from a lost quorum"));
     }
-    super::placeholders::refuse(client, backup.state.declared_document()).await?;
     let taken_at = render::time(backup.header.taken_unix_ms);
     let message = match args.message.as_str() {
         "" => format!("restored revision {saved_revision} from a snapshot of {taken_at}"),

@@ -86,7 +86,6 @@ impl ChangeRequest {
         format: Format,
     ) -> Result<Outcome, Failure> {
         self.change_options.validate()?;
-        super::placeholders::refuse(client, &self.document).await?;
         let drain_time = self.change_options.drain.filter(|time| !time.is_zero());
         match base {
             _ if drain_time.is_none() => {}

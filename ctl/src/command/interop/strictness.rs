@@ -5,19 +5,14 @@ use crate::error::{Exit, Failure};
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Strictness {
     /// Succeed although something is omitted or would behave differently. The output is the same.
-    #[arg(long, overrides_with = "strict")]
+    #[arg(long)]
     no_strict: bool,
-
-    /// Cancel an earlier --no-strict.
-    #[arg(long, overrides_with = "no_strict", hide = true)]
-    strict: bool,
 }
 
 impl Strictness {
     /// Returns the failure for an inexact result, unless such a result is accepted.
     pub(super) fn failure(&self, message: impl Into<String>) -> Option<Failure> {
         let hint = "the output was written; to accept it as it is, add --no-strict";
-        (self.strict || !self.no_strict)
-            .then(|| Failure::new(Exit::ChangesPending, message).with_hint(hint))
+        (!self.no_strict).then(|| Failure::new(Exit::ChangesPending, message).with_hint(hint))
     }
 }

@@ -383,7 +383,7 @@ fn with_changed_list(
 }
 
 /// Decodes an edited copy of the fleet's document. Only its new objects and its cleared keys omit a key whose default
-/// could change something, and they get what a new fleet of this cluster version would.
+/// could change something, and they get what they would in a file.
 fn decode_edited(
     document: &Document,
     tree: Value,
@@ -391,7 +391,8 @@ fn decode_edited(
 ) -> Result<Document, Failure> {
     let draft = read_edited(document, tree)
         .map_err(|faults| Failure::from_faults("the changed document", &faults))?;
-    Ok(draft.for_fleet(&Document::default(), cluster_version))
+    let settings = Document { fleet: document.fleet.clone(), ..Document::default() };
+    Ok(draft.for_fleet(&settings, cluster_version))
 }
 
 /// Returns the list at key `list`, and creates an empty list if there is none.

@@ -13,7 +13,6 @@ use super::edit_object_fields::{Remove, Set, VIP};
 use super::key_help::key_help;
 use crate::client::Client;
 use crate::command::changes::get::{DesiredState, fetch_latest_revision, fetch_revision_to_change};
-use crate::command::changes::placeholders;
 use crate::command::changes::submit_revision::{local_author, new_request_id};
 use crate::command::inspect::status::no_quorum_message;
 use crate::command::inspect::watch::WatchOption;
@@ -126,7 +125,6 @@ async fn submit_document(
     document: &Document,
     message: String,
 ) -> Result<v1::ApplyResponse, Failure> {
-    placeholders::refuse(client, document).await?;
     let request = v1::ApplyRequest {
         document: Some(v1::Document::from(document)),
         // Do not overwrite a concurrent change.

@@ -188,12 +188,6 @@ impl Drain {
                 return Err(failure);
             }
         };
-        if request.will_close && !response.closable {
-            let message =
-                "`--then close` needs cluster version 11, but an agent is older than 0.10.0";
-            return Err(Failure::failed(message)
-                .with_hint(format!("{target} stays drained; wait for it without --then")));
-        }
         let v1::DrainResponse { real_servers: ref drained, changed, director, .. } = response;
         let mut warnings = response.warnings.clone();
         if may_mean_director && director.is_some_and(|director| !director.drained) {

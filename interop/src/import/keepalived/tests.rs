@@ -91,7 +91,7 @@ fn block(keyword: &str, lines: &str) -> String {
     format!("{keyword} {{\n{lines}\n}}\n")
 }
 
-/// Asserts that `--strict` passes, or else that it fails with a remark that contains `difference`.
+/// Asserts that the import passes, or else that it fails with a remark that contains `difference`.
 #[track_caller]
 fn assert_difference(import: &Import, difference: Option<&str>) {
     let report = import.report.text();

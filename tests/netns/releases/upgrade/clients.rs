@@ -53,9 +53,7 @@ fn assert_clients_work_alike(fleet: &Fleet) {
         for line in ["get", "history", "diff 1", "pool list", "upgrade status", "auth can-i"] {
             let command = Vec::from_iter(line.split(' '));
             let [first, second] = [writer, other].map(|ctl| ctl.run(&command));
-            // Only this version spells out a missing check.
-            let [first, second] =
-                [first, second].map(|it| (it.code, it.out.replace("  check: none\n", "")));
+            let [first, second] = [first, second].map(|it| (it.code, it.out));
             assert_eq!(first, second, "{line}");
         }
         let status = writer.run(&["status"]);

@@ -178,23 +178,13 @@ fn start_at_version(version: u32, stored_release: &'static str) -> Upgrade {
 }
 
 #[test]
-fn cluster_version_9_is_raised_with_the_leader_first() {
-    upgrade_with_the_leader_first(&mut start_at_version(9, "031156e"));
+fn cluster_version_10_is_raised_with_the_leader_first() {
+    upgrade_with_the_leader_first(&mut start_at_version(10, "a70289e"));
 }
 
 #[test]
-fn cluster_version_9_is_raised_with_the_leader_last() {
-    upgrade_with_the_leader_last(&mut start_at_version(9, "031156e"), 9);
-}
-
-#[test]
-fn cluster_version_3_is_raised_with_the_leader_first() {
-    upgrade_with_the_leader_first(&mut start_at_version(3, "501dff6"));
-}
-
-#[test]
-fn cluster_version_3_is_raised_with_the_leader_last() {
-    upgrade_with_the_leader_last(&mut start_at_version(3, "501dff6"), 3);
+fn cluster_version_10_is_raised_with_the_leader_last() {
+    upgrade_with_the_leader_last(&mut start_at_version(10, "a70289e"), 10);
 }
 
 #[test]

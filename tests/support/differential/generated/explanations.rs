@@ -20,7 +20,7 @@ enum Explanation {
     Remark(&'static str),
     /// The note on a statement.
     Line(&'static str),
-    /// Clients can notice it, so it must also fail `--strict`.
+    /// Clients can notice it, so it must also fail the import.
     Failure(String),
 }
 

@@ -3,7 +3,6 @@
 use lvsmesh_core::command::{Command, Drain, Place};
 use lvsmesh_core::kernel_target::{EXPIRE_NODEST_CONN, expires_connections};
 use lvsmesh_core::state::State;
-use lvsmesh_core::version::Feature;
 use lvsmesh_proto::v1;
 
 use super::audit_description;
@@ -11,17 +10,9 @@ use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
 
-/// Refuses a request to close a drain, now or later, that the fleet cannot fulfil.
-pub(super) fn check_request(state: &State, request: &v1::DrainRequest) -> Result<(), CallError> {
+pub(super) fn check_request(request: &v1::DrainRequest) -> Result<(), CallError> {
     if request.close && request.undo {
         return Err(CallError::invalid_field("close", "conflicts with `undo`"));
-    }
-    if (request.close || request.will_close) && !state.allows(Feature::CLOSED_DRAINS) {
-        return Err(CallError::NotFinalized {
-            what: "--then close",
-            needed: Feature::CLOSED_DRAINS.level(),
-            current: state.cluster_version(),
-        });
     }
     Ok(())
 }
@@ -85,20 +76,6 @@ fn closing_commands(state: &State, places: &[Place]) -> Vec<Command> {
 mod tests {
     use super::*;
     use crate::fixtures::TestFleet;
-
-    #[test]
-    fn closing_is_refused_below_cluster_version_11() {
-        let plain = v1::DrainRequest::default();
-        let close = v1::DrainRequest { close: true, ..plain.clone() };
-        let will_close = v1::DrainRequest { will_close: true, ..plain.clone() };
-        for version in [10, 11] {
-            let parts = lvsmesh_core::state::Parts { version, ..TestFleet::new().state.parts() };
-            let state = State::from_parts(parts).unwrap();
-            let accepted =
-                [&plain, &close, &will_close].map(|it| check_request(&state, it).is_ok());
-            assert_eq!(accepted, [true, version == 11, version == 11]);
-        }
-    }
 
     #[test]
     fn only_existing_drains_are_closed_and_they_keep_their_author() {

@@ -144,7 +144,6 @@ fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, S
         CallError::TooNew { path, node, .. } => {
             ("VERSION_TOO_OLD", vec![("node", node.clone()), ("field", path.clone())])
         }
-        CallError::NotFinalized { .. } => ("VERSION_TOO_OLD", Vec::new()),
         CallError::OlderClient { .. } => ("CLIENT_TOO_OLD", Vec::new()),
         CallError::Outdated { node: name, .. } => ("VERSION_TOO_OLD", node(name)),
         CallError::Unreachable { name, .. } => ("NODE_UNREACHABLE", node(name)),

@@ -45,11 +45,9 @@ impl ChangeRequest {
         let base = base.or(fetched.as_ref()).filter(|_| counts_removals);
         let removals = base.map(|it| RemovalCounts::between(&it.document, &self.document));
         let removals = removals.unwrap_or_default();
-        // A leader at feature level 10 reports no cluster version, and its probes can overload the real servers.
-        let can_try = base.is_some_and(|it| it.cluster_version > 0);
         // Trying takes seconds, in which the next conflict would arise.
         let is_retry = options.was_tried.load(Ordering::Relaxed);
-        let is_tried = options.refuse_outage || (needs_consent && can_try && !is_retry);
+        let is_tried = options.refuse_outage || (needs_consent && !is_retry);
         let plan = match options.is_rollback && !options.refuse_outage && !options.dry_run {
             true => {
                 self.print_rollback_outages(client).await;

@@ -18,10 +18,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time for the fleet to elect a leader, and to end a drain that has run out.
 const MARGIN: Duration = Duration::from_secs(60);
 
-/// Fails if the change from `base` to `document` would cut connections at once. An agent of the previous release would
-/// ignore the request instead of refusing it.
+/// Fails if the change from `base` to `document` would cut connections at once. The leader refuses that too, but
+/// without the remedy.
 pub(super) fn check(base: &DesiredState, document: &Document) -> Result<(), Failure> {
-    drain_request::check(base.cluster_version, &base.document, document).map_err(|refusal| {
+    drain_request::check(&base.document, document).map_err(|refusal| {
         Failure::failed(format!("cannot use --drain: {refusal}; nothing was changed"))
             .with_hint(refusal.hint())
     })

@@ -69,18 +69,10 @@ pub(crate) async fn fetch_connections(
     node: String,
     filter: Option<v1::ConnectionFilter>,
 ) -> Result<v1::ListIpvsConnectionsResponse, Failure> {
-    let request = v1::ListIpvsConnectionsRequest { node, filter: filter.clone() };
+    let request = v1::ListIpvsConnectionsRequest { node, filter };
     let mut stream = client.open_stream(request, ControlClient::list_ipvs_connections).await?;
     let mut combined = v1::ListIpvsConnectionsResponse::default();
     while let Some(chunk) = client.next_message(&mut stream).await? {
-        if filter.is_some() && !chunk.filtered {
-            let message = format!(
-                "cannot filter the connections of {}: its agent, or the one that forwards the call, is older \
-                         than 0.10.0",
-                chunk.node
-            );
-            return Err(Failure::failed(message).with_hint("omit the filters"));
-        }
         combined.incomplete |= chunk.incomplete;
         (combined.node, combined.other_sets) = (chunk.node, chunk.other_sets);
         combined.connections.extend(chunk.connections);

@@ -182,7 +182,7 @@ impl Remaining {
         let inherited = self.partly_counted_directors.iter().map(|director| {
             format!(
                 "connections that {director} has inherited may not all be counted: its connection table is too large \
-                 to scan, or an agent is older than 0.10.0"
+                 to scan"
             )
         });
         idle.into_iter().chain(inherited).collect()

@@ -1,4 +1,4 @@
-//! The import tracks what keepalived tracks, and `--strict` fails only for a difference.
+//! The import tracks what keepalived tracks, and the import fails only for a difference.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What keepalived's parser skips or replaces is read in the same way, and passes `--strict`.
+//! What keepalived's parser skips or replaces is read in the same way, and passes.
 
 use super::*;
 
@@ -11,7 +11,7 @@ fn service(settings: &str, body: &str) -> String {
     instance_with("") + &service_conf(settings, body)
 }
 
-/// Asserts that each first text is read as the second, is listed at the top of the report, and passes `--strict`.
+/// Asserts that each first text is read as the second, is listed at the top of the report, and passes.
 fn assert_tolerated(conf: fn(&str) -> String, cases: &[(&str, &str)]) {
     for (written, effective) in cases {
         let imported = assert_read_as(&conf(written), &conf(effective));
