@@ -126,7 +126,7 @@ pub struct Fleet {
 keyword_enum!(
     /// The policy for VIPs when no majority of voters is reachable.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-    pub enum NoQuorum {
+    pub enum NoQuorum as "no-quorum policy" {
         /// A VIP is held only under a lease, so without a quorum no director holds it.
         #[default]
         Strict = "strict",

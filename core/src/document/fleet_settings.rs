@@ -15,7 +15,7 @@ use crate::model::{Failback, Fleet, NoQuorum, Notifications, text};
 settings! {
     FLEET, SETTINGS: Fleet { failback, ipvs, notifications, publish }
     Key::new("name", Kind::Name, "The name given to `lvs-agent init`").required() => name;
-    Key::new("no_quorum", Kind::Word(&NO_QUORUM), "What happens to the VIPs when quorum is lost")
+    Key::new("no_quorum", Kind::Word(&NoQuorum::KEYWORDS), "What happens to the VIPs when quorum is lost")
         .defaults_to(literal!("strict")).in_files("`adaptive`") => no_quorum;
     Key::new("failback", Kind::Word(&FAILBACK), "Whether the VIPs move back to a preferred director")
         .defaults_to(literal!("never"));
@@ -28,10 +28,7 @@ settings! {
         "Up to 16 registries in which services are published").up_to(16);
 }
 
-enum_fields!(NoQuorum: NO_QUORUM);
-
-pub(crate) const NO_QUORUM: Keywords<NoQuorum> =
-    Keywords { noun: "no-quorum policy", all: &NoQuorum::ALL, name: NoQuorum::name };
+enum_fields!(NoQuorum);
 
 pub(crate) const FAILBACK: Keywords<&'static str> =
     Keywords { noun: "failback policy", all: &Failback::WORDS, name: std::convert::identity };

@@ -85,7 +85,7 @@ settings! {
     Key::new("service", Kind::Text("name"), "`grpc`, `grpcs`: service to check").default("the whole server") => service;
 }
 
-enum_fields!(Through: Through::KEYWORDS, By: By::KEYWORDS);
+enum_fields!(Through, By);
 
 /// Decides whether a kind of health check accepts a given key.
 type KindPredicate = fn(CheckKind) -> bool;

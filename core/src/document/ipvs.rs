@@ -20,13 +20,13 @@ settings! {
     Key::new("timeouts", Kind::Map(&TIMEOUTS), "Connection timeouts, in whole seconds");
     Key::new("sync", Kind::Map(&SYNC), "Connection synchronization from the holder to the standbys");
     Key::new("sysctls", Kind::Map(&SYSCTLS), "Settings in `net.ipv4.vs`");
-    Key::new("connections", Kind::Word(&CONNECTIONS),
+    Key::new("connections", Kind::Word(&Connections::KEYWORDS),
         "Whether established connections survive a failover").defaults_to(literal!("drop"))
         .in_files("`auto`") => connections;
     Key::new("notrack", Kind::Boolean,
         "Lets FINs and resets pass a director's firewall that drops invalid packets, as ufw and firewalld do. Implied \
          by `source_nat`").defaults_to(literal!(false)) => notrack.omit_default();
-    Key::new("ip_forward", Kind::Word(&IP_FORWARD),
+    Key::new("ip_forward", Kind::Word(&IpForward::KEYWORDS),
         "Where directors with a NAT service turn on IP forwarding: on the interfaces towards the real servers, or on \
          all, as real servers need if they reach other networks through the directors")
         .default("as `replies`, or as `all` in a fleet that had NAT before cluster version 11")
@@ -67,12 +67,6 @@ pub(crate) const SYSCTL: Object = Object { name: "IpvsSysctl", planned: &[], key
     Key::new("value", Kind::Integer, "Its value").required(),
 ] };
 
-pub(crate) const CONNECTIONS: Keywords<Connections> =
-    Keywords { noun: "connection policy", all: &Connections::ALL, name: Connections::name };
-
-const IP_FORWARD: Keywords<IpForward> =
-    Keywords { noun: "forwarding scope", all: &IpForward::ALL, name: IpForward::name };
-
 pub(crate) const PROFILE: Keywords<SysctlProfile> =
     Keywords { noun: "sysctl profile", all: &SysctlProfile::ALL, name: SysctlProfile::name };
 
@@ -89,7 +83,7 @@ pub(super) const SYNC_TTL: RangeInclusive<u64> = 1..=255;
 /// Valid sync message sizes in bytes, up to the maximum UDP payload over IPv4.
 pub const SYNC_MAXLEN: RangeInclusive<u64> = 1..=65_507;
 
-enum_fields!(Connections: CONNECTIONS, IpForward: IP_FORWARD);
+enum_fields!(Connections, IpForward);
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Ipvs {
     let mut map = Map::open(at, &IPVS, faults);

@@ -40,7 +40,7 @@ settings! {
         .defaults_to(literal!("30s")) => timeout;
 }
 
-enum_fields!(MailTls: MailTls::KEYWORDS);
+enum_fields!(MailTls);
 
 #[rustfmt::skip]
 pub(crate) const WEBHOOK: Object = Object { name: "Webhook", planned: &[], keys: &[

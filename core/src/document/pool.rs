@@ -8,8 +8,7 @@ use std::time::Duration;
 use super::grammar::scalars::enum_fields;
 use super::grammar::simple_fields::settings;
 use super::grammar::{
-    At, Difference, Faults, Findings, Keywords, Map, Value, list, string, validate_unique_names,
-    write_list,
+    At, Difference, Faults, Findings, Map, Value, list, string, validate_unique_names, write_list,
 };
 use super::health_check;
 use crate::document::grammar::{Key, Kind, literal};
@@ -37,10 +36,10 @@ settings! {
     Key::new("hysteresis", Kind::Integer,
         "Margin around `quorum`: the pool goes down below `quorum` minus this, and recovers at `quorum` plus this. \
         Must be less than `quorum`").defaults_to(literal!(0));
-    Key::new("on_failure", Kind::Word(&ON_FAILURE),
+    Key::new("on_failure", Kind::Word(&OnFailure::KEYWORDS),
         "What happens to a real server that fails its health check. `remove` ends its connections. `drain` keeps them, \
         with weight 0").defaults_to(literal!("remove")) => on_failure.omit_default();
-    Key::new("new_servers", Kind::Word(&NEW_SERVERS),
+    Key::new("new_servers", Kind::Word(&NewServers::KEYWORDS),
         "State of a new real server until its first check result. With `auto`, it is down while the ready real \
         servers are enough for the pool. A real server that is already up in another pool starts as up").defaults_to(literal!("up"))
         .in_files("`auto`") => new_servers.write_if(|pool| !pool.checks.is_empty());
@@ -51,19 +50,13 @@ settings! {
         the server gets no new connections during the retries").defaults_to(literal!(true)) => suspect.appended();
 }
 
-pub(crate) const ON_FAILURE: Keywords<OnFailure> =
-    Keywords { noun: "failure action", all: &OnFailure::ALL, name: OnFailure::name };
-
-pub(crate) const NEW_SERVERS: Keywords<NewServers> =
-    Keywords { noun: "state", all: &NewServers::ALL, name: NewServers::name };
-
 /// Valid slow start durations. The minimum leaves time to commit each of the ten weight increases through Raft.
 const SLOW_START: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3600);
 
 /// Valid values of `min_healthy`, the number of real servers that health checks never remove.
 pub(super) const MIN_HEALTHY: RangeInclusive<u64> = 0..=65_535;
 
-enum_fields!(OnFailure: ON_FAILURE, NewServers: NEW_SERVERS);
+enum_fields!(OnFailure, NewServers);
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Pool {
     let mut map = Map::open(at, &POOL, faults);

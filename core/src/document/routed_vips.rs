@@ -28,7 +28,7 @@ settings! {
         .default("30s with `sync`, else 0s") => warm_up;
 }
 
-enum_fields!(Unserved: Unserved::KEYWORDS);
+enum_fields!(Unserved);
 
 const WARM_UP: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3600);
 

@@ -50,7 +50,7 @@ settings! {
         .default("the group's") => interface.appended();
 }
 
-enum_fields!(Checksum: Checksum::KEYWORDS, Coexist: Coexist::KEYWORDS);
+enum_fields!(Checksum, Coexist);
 
 #[rustfmt::skip]
 pub(crate) const AUTH: Object = Object { name: "Auth", planned: &["hmac"], keys: &[

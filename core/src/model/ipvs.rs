@@ -107,7 +107,7 @@ impl SysctlProfile {
 keyword_enum!(
     /// Whether open connections survive a failover.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-    pub enum Connections {
+    pub enum Connections as "connection policy" {
         /// Like `Keep`, but only TCP services that are suited to hashing default to `mh`.
         Auto = "auto",
         /// Connections survive. With [`Ipvs::sync`] they are synchronized. Otherwise this relies on `sloppy_tcp` and a
@@ -129,7 +129,7 @@ impl Connections {
 keyword_enum!(
     /// The interfaces on which directors with a NAT service turn on IP forwarding.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-    pub enum IpForward {
+    pub enum IpForward as "forwarding scope" {
         /// Those on which the real servers' replies arrive.
         #[default]
         Replies = "replies",

@@ -33,7 +33,7 @@ pub struct Pool {
 keyword_enum!(
     /// The action for a real server that fails a health check.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-    pub enum OnFailure {
+    pub enum OnFailure as "failure action" {
         /// Removes the real server from the IPVS table, which ends its connections.
         #[default]
         Remove = "remove",
@@ -45,7 +45,7 @@ keyword_enum!(
 keyword_enum!(
     /// The state of a new real server before its first health check result.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-    pub enum NewServers {
+    pub enum NewServers as "state" {
         /// The real server gets traffic immediately.
         #[default]
         Up = "up",

@@ -148,12 +148,13 @@ macro_rules! numbers {
 }
 numbers!(u8, u16, u32);
 
-/// Implements [`Scalar`] for enums, given the `Keywords` of each.
+/// Implements [`Scalar`] for enums that have `KEYWORDS`.
 macro_rules! enum_fields {
-    ($($type:ty: $words:expr),*) => {$(
+    ($($type:ty),*) => {$(
         impl $crate::document::grammar::scalars::Scalar for $type {
             fn parse(at: At<'_>, faults: &mut Faults, _: Kind) -> Self {
-                $crate::document::grammar::read_keyword(at, faults, &$words).unwrap_or_default()
+                $crate::document::grammar::read_keyword(at, faults, &Self::KEYWORDS)
+                    .unwrap_or_default()
             }
             fn text(&self) -> String {
                 self.name().to_owned()
