@@ -34,16 +34,16 @@ fn restart_with(fleet: &mut Fleet, node: &str, release: Option<&Path>) {
     });
 }
 
-/// Asserts that `action` makes the page load itself again, and that it then shows the fleet without a new login.
+/// Asserts that `action` makes the page load itself again, and that it then has the `title` without a new login.
 #[track_caller]
-fn assert_reloads(browser: &Browser, action: impl FnOnce()) {
+fn assert_reloads(browser: &Browser, title: &str, action: impl FnOnce()) {
     let loaded_at = || browser.run_script("return performance.timeOrigin");
     let before = loaded_at();
     action();
     eventually("the page reloads itself", Duration::from_secs(60), || {
         (loaded_at() != before).then_some(())
     });
-    browser.wait_for("#word", &["Serving"]);
+    browser.wait_for("#word", &[title]);
 }
 
 /// Makes the page run `statement` on each `message` of its stream before it handles it.
@@ -71,7 +71,7 @@ fn page_that_stays_open_through_an_upgrade_reloads_itself_or_does_not_look_live(
     browser.wait_for("#notices", &[&format!("No data from {B}")]);
     assert_eq!(browser.healthy_elements(), [""; 0]);
     // Its session is still valid.
-    assert_reloads(&browser, || drop(browser.run_script("location.reload()")));
+    assert_reloads(&browser, "Serving", || drop(browser.run_script("location.reload()")));
 
     // A restart of the same build leaves the page alone.
     drop(browser.run_script("window.isSamePage = true"));
@@ -81,8 +81,8 @@ fn page_that_stays_open_through_an_upgrade_reloads_itself_or_does_not_look_live(
 
     // To the agent, the page is now that of an older build.
     drop(browser.run_script("document.documentElement.dataset.stream = '/stream/older'"));
-    assert_reloads(&browser, || restart_with(&mut fleet, B, None));
-    assert_reloads(&browser, || restart_with(&mut fleet, B, Some(&previous_release())));
+    assert_reloads(&browser, "Serving", || restart_with(&mut fleet, B, None));
+    assert_reloads(&browser, "Serving", || restart_with(&mut fleet, B, Some(&previous_release())));
 }
 
 #[test]
@@ -108,13 +108,14 @@ fn page_that_cannot_handle_its_data_does_not_look_live_and_recovers() {
 fn times_gain_a_date_on_the_next_day_and_the_selected_time_survives_a_reload() {
     let (fleet, _servers) = start_pair();
     let browser = open_page(&fleet);
+    browser.wait_for("#events", &["Revision 1"]);
     drop(browser.run_script("document.getElementById('moment').focus()"));
     browser.press(Key::ArrowLeft);
     browser.wait_for("#then", &["This was the fleet at"]);
     let selected = || browser.run_script("return history.state?.at");
     let newest_event = "return Number(document.querySelector('#events button').dataset.time)";
     assert_eq!(selected(), browser.run_script(newest_event));
-    drop(browser.run_script("location.reload()"));
+    assert_reloads(&browser, "State unknown.", || drop(browser.run_script("location.reload()")));
     browser.wait_for("#then", &["This was the fleet at"]);
     browser.press(Key::Escape);
     browser.wait_for("#word .good", &["Serving."]);
@@ -122,9 +123,14 @@ fn times_gain_a_date_on_the_next_day_and_the_selected_time_survives_a_reload() {
 
     alter_messages(&browser, "message.now += 2 * 86400e3");
     // Only a date has a comma.
-    for times in ["#events li:last-child button", "tr.holds [data-title=Since]"] {
+    for times in ["#events > li:last-child > .number", "tr.holds [data-title=Since]"] {
         browser.wait_for(times, &[", "]);
     }
+    let remaining = "return import('/words.js').then(({ setClock, remainingUntil }) => {
+        setClock(0);
+        return remainingUntil(96e3).textContent;
+    })";
+    assert_eq!(browser.run_script(remaining), "1 min", "remaining time is rounded down");
 }
 
 #[test]
