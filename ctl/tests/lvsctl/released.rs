@@ -127,8 +127,8 @@ async fn record_new_fields(list: &Path, line: &str, arguments: &[&str]) {
 async fn released_commands_are_accepted_and_keep_their_json_fields() {
     let (agent, _) = start_agent(Behaviour::AllFields).await;
     let directory = tempfile::tempdir().unwrap();
-    // `vip yield --priority 1` is not valid under the default policy.
-    let document = DOCUMENT.replacen("name: blue", "name: blue, no_quorum: auto", 1);
+    // `vip yield --priority 1` is valid only under a policy without a fallback.
+    let document = DOCUMENT.replacen("name: blue", "name: blue, no_quorum: strict", 1);
     assert_ne!(document, DOCUMENT);
     let files = [
         ("DOCUMENT", document.as_str()),
