@@ -1,7 +1,7 @@
 //! Finds paths to voters that deliver small packets and lose full-size ones.
 //!
-//! A switch drops frames above its MTU without an ICMP error, so TCP repeats them at the same size. Heartbeats and
-//! status calls still pass. The first large log entry does not, and all later entries wait behind it.
+//! A switch drops frames above its MTU without an ICMP error, so TCP repeats them at the same size. The members' TLS
+//! connections avoid such segments, but other traffic does not.
 
 use std::time::Duration;
 
@@ -17,8 +17,9 @@ use crate::fleet::handle::FleetHandle;
 
 /// Fills a jumbo frame.
 const PADDING_LEN: usize = 10_000;
-/// Limits the wait for each response, because a test makes four calls in sequence.
-const MAX_TIMEOUT: Duration = Duration::from_secs(2);
+/// Limits the wait for each response, because a test makes four calls in sequence. It ends before a stalled
+/// handshake would fail.
+const MAX_TIMEOUT: Duration = Duration::from_millis(1500);
 
 pub(super) async fn large_packet_finding(fleet: &FleetHandle, state: &State) -> Option<Finding> {
     let voters = fleet.raft.status.borrow().voters.clone();
@@ -37,8 +38,9 @@ pub(super) async fn large_packet_finding(fleet: &FleetHandle, state: &State) -> 
 async fn loses_large_message(fleet: &FleetHandle, member: &Member) -> bool {
     // A lost segment blocks its whole connection.
     let mut peer = fleet.channels.unshared_client(member);
+    let mut full_size_peer = fleet.channels.full_segment_client(member);
     let limit = fleet.timeouts.answer.min(MAX_TIMEOUT);
     let large = PingRequest { padding: vec![0; PADDING_LEN], ..PingRequest::default() };
     matches!(timeout(limit, peer.ping(PingRequest::default())).await, Ok(Ok(_)))
-        && timeout(limit, peer.ping(large)).await.is_err()
+        && timeout(limit, full_size_peer.ping(large)).await.is_err()
 }

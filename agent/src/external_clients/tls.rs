@@ -250,11 +250,8 @@ fn system_roots_config() -> Result<Arc<ClientConfig>, String> {
 }
 
 fn config_with_roots(roots: RootCertStore) -> ClientConfig {
-    let mut config = ClientConfig::builder_with_provider(crypto_provider())
-        .with_safe_default_protocol_versions()
-        .expect("ring has the suites of both versions")
-        .with_root_certificates(roots)
-        .with_no_client_auth();
+    let mut config =
+        lvsmesh_common::tls::client_config().with_root_certificates(roots).with_no_client_auth();
     // A resumed session verifies no certificate, and could carry another client identity.
     config.resumption = rustls::client::Resumption::disabled();
     config
@@ -263,7 +260,6 @@ fn config_with_roots(roots: RootCertStore) -> ClientConfig {
 #[cfg(test)]
 mod tests {
     use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
-    use rustls::ServerConfig;
     use rustls::pki_types::PrivateKeyDer;
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
@@ -284,9 +280,7 @@ mod tests {
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &issuer).unwrap().der().clone();
         let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-        let config = ServerConfig::builder_with_provider(crypto_provider())
-            .with_safe_default_protocol_versions()
-            .unwrap()
+        let config = lvsmesh_common::tls::server_config()
             .with_no_client_auth()
             .with_single_cert(vec![certificate], key)
             .unwrap();
@@ -332,7 +326,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_session_is_resumed() {
+    async fn handshake_is_classical_and_resumes_no_session() {
         use tokio::io::AsyncReadExt as _;
 
         let (address, roots) = start_tls_server(2090).await;
@@ -345,6 +339,8 @@ mod tests {
                 // Receives the session tickets.
                 drop(stream.read_u8().await);
                 assert_eq!(stream.get_ref().1.handshake_kind(), Some(rustls::HandshakeKind::Full));
+                let group = stream.get_ref().1.negotiated_key_exchange_group().unwrap().name();
+                assert_eq!(group, rustls::NamedGroup::X25519);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lvsmesh_common::tls::crypto_provider;
+use lvsmesh_common::tls::{crypto_provider, member_client_config};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
@@ -16,19 +16,14 @@ use crate::tls::credentials::ALPN;
 use crate::tls::fingerprint::{Pin, key_of};
 
 /// Returns a configuration for joining with a token. It trusts only the CA that matches `pin`.
-///
-/// # Errors
-///
-/// If rustls supports none of the default protocol versions.
-pub fn with_pin(pin: Pin) -> Result<Arc<ClientConfig>, Error> {
-    let provider = crypto_provider();
-    let verifier = Arc::new(PinnedCaVerifier { pin, provider: Arc::clone(&provider) });
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
+#[must_use]
+pub fn with_pin(pin: Pin) -> Arc<ClientConfig> {
+    let verifier = Arc::new(PinnedCaVerifier { pin, provider: crypto_provider() });
+    let config = member_client_config()
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_no_client_auth();
-    Ok(with_grpc_alpn(config))
+    with_grpc_alpn(config)
 }
 
 /// Returns a configuration that trusts the CA certificates in `pem`, for a node whose own certificate may have expired.
@@ -42,10 +37,7 @@ pub(crate) fn with_authority(pem: &[u8]) -> Result<Arc<ClientConfig>, Error> {
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crypto_provider())
         .build()
         .map_err(|error| Error::General(error.to_string()))?;
-    let config = ClientConfig::builder_with_provider(crypto_provider())
-        .with_safe_default_protocol_versions()?
-        .with_webpki_verifier(verifier)
-        .with_no_client_auth();
+    let config = member_client_config().with_webpki_verifier(verifier).with_no_client_auth();
     Ok(with_grpc_alpn(config))
 }
 

@@ -82,8 +82,7 @@ async fn join_with_token(
     token: &JoinToken,
     log: &Path,
 ) -> Result<Identity, BootstrapError> {
-    let tls_config = anonymous_client::with_pin(token.pin)
-        .map_err(|error| BootstrapError::Answer { address, reason: error.to_string() })?;
+    let tls_config = anonymous_client::with_pin(token.pin);
     let handshake =
         retry_while_busy(|| connect_tls(tls_config.clone(), address, JOIN_TIMEOUT)).await;
     handshake.map_err(|error| connect_error(address, &error))?;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use lvsmesh_common::tls::{client_config, crypto_provider, server_config};
+use lvsmesh_common::tls::{crypto_provider, member_client_config, server_config};
 use lvsmesh_core::doctor::Finding;
 use lvsmesh_core::pki::join_tokens::JoinTokens;
 use rustls::client::WebPkiServerVerifier;
@@ -286,7 +286,7 @@ impl PemContents {
                 .build()
                 .map_err(|error| unusable(format!("tls.ca contains no CA certificate: {error}")))?;
         let verifier = MemberVerifier { inner, members: members.clone() };
-        let mut client = client_config()
+        let mut client = member_client_config()
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
             .with_client_auth_cert(chain.clone(), key)

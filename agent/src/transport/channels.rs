@@ -70,6 +70,11 @@ impl Channels {
         PeerClient::new(self.connector.peer_channel(callee.into()))
     }
 
+    /// Like [`Self::unshared_client`], with segments as large as the interface allows.
+    pub(crate) fn full_segment_client(&self, callee: impl Into<Callee>) -> PeerClient<PeerChannel> {
+        PeerClient::new(self.connector.clone().with_full_segments().peer_channel(callee.into()))
+    }
+
     /// Returns a client with a new connection to the member's spare `address`.
     pub(crate) fn spare_test_client(
         &self,

@@ -9,7 +9,8 @@ use hyper_util::rt::TokioIo;
 use lvsmesh_core::fleet::peer_paths::VerifiedSpare;
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
-use tokio::net::TcpStream;
+use socket2::SockRef;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -31,11 +32,16 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Handshake and keepalive timeout for `lvs-agent join`, which makes only one attempt, unlike a running agent.
 pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Limits the segments of TLS connections to what fits the minimum IPv6 MTU. A post-quantum handshake fills a
+/// full-size segment, which a switch with a smaller MTU drops without an ICMP error.
+const MAX_SEGMENT_LEN: u32 = 1220;
+
 /// Opens channels to agents.
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
     client_auth: ClientAuth,
     uses_join_timeout: bool,
+    uses_full_segments: bool,
     authenticator: Option<Authenticator>,
     /// `None` outside a running agent, which knows no spares.
     routes: Option<PeerRoutes>,
@@ -73,6 +79,11 @@ impl Connector {
     pub(crate) const fn for_joining(mut self) -> Self {
         self.uses_join_timeout = true;
         self
+    }
+
+    /// Lifts [`MAX_SEGMENT_LEN`], to test a path.
+    pub(super) fn with_full_segments(self) -> Self {
+        Self { uses_full_segments: true, ..self }
     }
 
     /// Makes the channels send this member's identity and verify the peer's.
@@ -128,6 +139,7 @@ impl Connector {
             true => (JOIN_TIMEOUT, JOIN_TIMEOUT),
             false => (HANDSHAKE_TIMEOUT, KEEPALIVE_TIMEOUT),
         };
+        let max_segment_len = (!self.uses_full_segments).then_some(MAX_SEGMENT_LEN);
         // The endpoint uses `http` because the connector handles TLS below the channel. `origin` sets the scheme that
         // requests carry.
         let endpoint = Endpoint::from(uri("http"))
@@ -147,7 +159,8 @@ impl Connector {
             };
             let (authenticator, route) = (authenticator.clone(), Arc::clone(&route));
             async move {
-                let connecting = connect_tls(config?, addr, handshake_timeout);
+                let connecting =
+                    connect_with_segment_limit(config?, addr, handshake_timeout, max_segment_len);
                 let connected = route.closed.run_until_cancelled(connecting).await;
                 let connected = connected.ok_or_else(route_closed_error)?;
                 let wrap = |stream| TokioIo::new(route.bind(stream));
@@ -207,10 +220,24 @@ pub async fn connect_tls(
     addr: SocketAddr,
     step_timeout: Duration,
 ) -> io::Result<TlsStream<TcpStream>> {
+    connect_with_segment_limit(config, addr, step_timeout, Some(MAX_SEGMENT_LEN)).await
+}
+
+async fn connect_with_segment_limit(
+    config: Arc<ClientConfig>,
+    addr: SocketAddr,
+    step_timeout: Duration,
+    max_segment_len: Option<u32>,
+) -> io::Result<TlsStream<TcpStream>> {
+    let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if let Some(len) = max_segment_len {
+        // The SYN announces the limit, so it applies in both directions.
+        SockRef::from(&socket).set_tcp_mss(len)?;
+    }
     let timeout_error = |step: &'static str| {
         move |_| io::Error::new(io::ErrorKind::TimedOut, format!("{step} timed out"))
     };
-    let tcp = timeout(step_timeout, TcpStream::connect(addr));
+    let tcp = timeout(step_timeout, socket.connect(addr));
     let tcp = tcp.await.map_err(timeout_error("connecting"))??;
     tcp.set_nodelay(true)?;
     let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;

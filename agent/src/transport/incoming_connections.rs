@@ -156,6 +156,8 @@ mod tests {
             ) else {
                 panic!("nobody is accepted any more");
             };
+            let group = accepted.get_ref().1.negotiated_key_exchange_group().unwrap().name();
+            assert_eq!(group, rustls::NamedGroup::X25519MLKEM768);
             let server_chain = connected.unwrap().get_ref().1.peer_certificates().unwrap().to_vec();
             let client_chain = accepted.get_ref().1.peer_certificates().unwrap().to_vec();
             presented.push((server_chain, client_chain));

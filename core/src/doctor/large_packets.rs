@@ -7,7 +7,7 @@ use super::finding::{Check, Finding};
 #[must_use]
 pub fn check_large_packets(voters: &[String]) -> Option<Finding> {
     let problem = format!(
-        "the path to {} loses large packets, so a large change cannot be replicated, and blocks all later ones",
+        "the path to {} loses large packets, so large requests and responses can stall",
         voters.join(", ")
     );
     let remedy = "lower the nodes' MTU to what the network carries, or raise the network's; `ping -M do -s SIZE` finds the limit";

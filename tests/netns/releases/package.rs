@@ -327,7 +327,7 @@ fn the_package_has_the_proto_files_and_the_licence_notices() {
     let notices = read(&docs, "THIRD-PARTY-LICENSES");
     for text in [
         "\n  raft 0.",
-        "\n  ring 0.",
+        "\n  aws-lc-sys 0.",
         "\n  qrcodegen 1.",
         "(c) Tokio Contributors",
         "NOTICE of moka",

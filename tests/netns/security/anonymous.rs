@@ -55,7 +55,7 @@ fn open_tls_connections(
     bytes: &[u8],
 ) -> Vec<TcpStream> {
     let token = JoinToken::read(&cluster.create_join_token("realserver")).expect("it is a token");
-    let config = anonymous_client::with_pin(token.pin).expect("TLS is available");
+    let config = anonymous_client::with_pin(token.pin);
     let open_all = async {
         let mut connections = Vec::new();
         for _ in 0..CONNECTION_COUNT {

@@ -4,7 +4,7 @@ use lvsmesh_tests::agent::{Agent, Settings};
 use lvsmesh_tests::document::{CLIENT, Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Options, reference_lab};
 use lvsmesh_tests::lab::Node;
-use lvsmesh_tests::{Fleet, Lab, eventually, timing};
+use lvsmesh_tests::{Fleet, Lab, timing};
 use nix::sys::signal::Signal;
 
 use super::TIMEOUT;
@@ -63,8 +63,8 @@ fn second_agent_in_a_network_namespace_is_named_while_it_runs() {
 }
 
 #[test]
-fn switch_with_a_smaller_mtu_is_named_and_the_remedy_unblocks_changes() {
-    let fleet = Fleet::start_on(reference_lab(), &Options::default());
+fn switch_with_a_smaller_mtu_is_named_and_blocks_no_change() {
+    let mut fleet = Fleet::start_on(reference_lab(), &Options::default());
     let members = [LVS_1.0, LVS_2.0, RS_1.0];
     fleet.apply(&Document::vip_only());
     fleet.wait_until_converged();
@@ -86,7 +86,10 @@ vips: [{{ name: web, addresses: [{VIP}], interface: eth0, vrrp: {{ vrid: 51 }}, 
     );
     // The client's request must arrive, and so must the responses to it.
     fleet.lab.run_on(CLIENT.0, "ip link set eth0 mtu 1450");
-    assert_ne!(fleet.ctl.apply(&document, &["--timeout", "3s"]).code, 0);
+    let _applied = fleet.ctl.apply(&document, &[]).expect_success();
+    // A post-quantum handshake needs more than one segment.
+    fleet.agent_mut(LVS_2.0).restart();
+    fleet.wait_until_converged();
     wait_for_output(
         &fleet,
         &["doctor", LVS_1.0],
@@ -97,9 +100,6 @@ vips: [{{ name: web, addresses: [{VIP}], interface: eth0, vrrp: {{ vrid: 51 }}, 
     for name in members {
         fleet.lab.run_on(name, "ip link set eth0 mtu 1450");
     }
-    eventually("the change is applied", TIMEOUT * 2, || {
-        (fleet.ctl.apply(&document, &[]).code == 0).then_some(())
-    });
     wait_for_output(&fleet, &["doctor", "--all"], "large packets", false);
 }
 

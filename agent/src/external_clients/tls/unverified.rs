@@ -20,14 +20,13 @@ pub(super) fn unverified_config() -> Arc<ClientConfig> {
         provider.kx_groups.push(&P521);
         let mut schemes = provider.signature_verification_algorithms.supported_schemes();
         schemes.extend([
-            SignatureScheme::ECDSA_NISTP521_SHA512,
             SignatureScheme::ED448,
             SignatureScheme::RSA_PKCS1_SHA1,
             SignatureScheme::ECDSA_SHA1_Legacy,
         ]);
         let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
-            .expect("ring has the suites of both versions")
+            .expect("the provider has the suites of both versions")
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(schemes)))
             .with_no_client_auth();
@@ -76,7 +75,7 @@ impl ServerCertVerifier for AcceptAnyCertificate {
     }
 }
 
-/// Key exchange on P-521, which ring lacks. A TLS 1.2 server with a P-521 key refuses clients that do not offer the
+/// Key exchange on P-521, which the provider lacks. A TLS 1.2 server with a P-521 key refuses clients that do not offer the
 /// curve.
 #[derive(Debug)]
 struct P521;
