@@ -253,7 +253,7 @@ impl Agent {
         let current_config = watch::Sender::new(Arc::new(config.clone()));
         let started_unix_ms = unix_ms();
         let observer =
-            Observer::new(lease.tenure.clone(), lease.outlook.clone(), report_rx.clone(), senders);
+            Observer::new(lease.tenure.clone(), lease.status.clone(), report_rx.clone(), senders);
         let local = Arc::new(LocalNode {
             identity: Arc::clone(&identity),
             incarnation,

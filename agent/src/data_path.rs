@@ -112,9 +112,9 @@ impl DataPath {
     /// director are not, because probes would keep it from becoming idle.
     fn forwarded_groups(&self, state: &State) -> BTreeMap<String, bool> {
         let drained = state.routes().drains.contains_key(&self.fleet.identity.name);
-        let outlook = &self.fleet.lease.outlook;
+        let lease_status = &self.fleet.lease.status;
         let mut groups: BTreeMap<String, bool> =
-            outlook.borrow().claimed_groups().map(|group| (group.clone(), true)).collect();
+            lease_status.borrow().claimed_groups().map(|group| (group.clone(), true)).collect();
         for (name, group) in &self.observer.routes.borrow().routes_by_group {
             if group.report.route.best() != Announcement::Withdrawn {
                 groups.insert(name.clone(), !drained);
@@ -149,10 +149,10 @@ impl DataPath {
             let (statuses, state) =
                 (self.fleet.collect_statuses().await, self.fleet.applied_state());
             for (id, status) in
-                successful_responses(&statuses).filter(|(_, it)| !it.unheard.is_empty())
+                successful_responses(&statuses).filter(|(_, it)| !it.missing_listeners.is_empty())
             {
                 let Some(member) = state.member(id) else { continue };
-                let unheard = status.unheard.iter().cloned().collect();
+                let unheard = status.missing_listeners.iter().cloned().collect();
                 monitor_state.missing_listeners.insert(member.name.clone(), unheard);
             }
         }

@@ -59,7 +59,7 @@ pub(crate) use listening_sockets::ListeningSockets;
 pub(crate) use realtime::Demotion;
 pub use realtime::RealTimeHandle;
 pub(crate) use status::FilterFault;
-pub use status::{LeaseStatus, Tenure, Unleased};
+pub use status::{GroupStatus, LeaseStatus, Tenure, Unleased};
 pub use thread::spawn;
 
 pub(crate) use crate::telemetry::vip_list::{format_addresses, format_vips};

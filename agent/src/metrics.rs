@@ -169,7 +169,7 @@ const METRICS: &[Measure] = &[
     counter("arp.gratuitous", "Gratuitous ARP frames and unsolicited neighbour advertisements sent", |s| value_sample(s.lease.counters.garps_sent.get())),
     counter("arp.sightings", "ARP and neighbour advertisements in which another machine claimed a VIP", |s| value_sample(s.lease.counters.sightings.get())),
     gauge("vip.address_conflicts", "VIP groups that this director holds, with an address that another host uses too",
-        |s| count_sample(s.lease.outlook.borrow().address_conflicts.len())),
+        |s| count_sample(s.lease.status.borrow().groups_where(|it| it.address_conflict.is_some()).count())),
     counter("lease.sent", "Lease datagrams sent", |s| value_sample(s.lease.counters.datagrams_sent.get())),
     counter("lease.send_errors", "Lease datagrams that the kernel refused to send", |s| value_sample(s.lease.counters.send_errors.get())),
     counter("lease.received", "Lease datagrams received from members", |s| value_sample(s.lease.counters.datagrams_received.get())),
@@ -323,7 +323,7 @@ fn raft_status(sources: &Sources) -> watch::Ref<'_, RaftStatus> {
 /// Returns one sample for each mode of holding the VIPs. The current mode has the value 1.
 fn holding_mode_samples(sources: &Sources) -> Vec<Sample> {
     let is_holder = matches!(*sources.lease.tenure.borrow(), Tenure::Holding { .. });
-    let unleased = sources.lease.outlook.borrow().unleased;
+    let unleased = sources.lease.status.borrow().unleased;
     let kinds = [None, Some(Unleased::Sticky), Some(Unleased::Vrrp)];
     let sample = |kind: Option<Unleased>| {
         let is_current = is_holder && kind == unleased;

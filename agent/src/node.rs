@@ -3,6 +3,7 @@
 
 pub(crate) mod connection_scan;
 pub mod identity;
+pub(crate) mod interface_faults;
 pub(crate) mod listening_sockets;
 pub mod owned_kernel_objects;
 pub(crate) mod private_file;

@@ -35,6 +35,8 @@ pub(crate) use iteration::interface_fault;
 use lvsmesh_core::doctor::former_member_hint;
 use lvsmesh_core::kernel_target::{Holdings, Interfaces};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::Kernel;
 use lvsmesh_kernel::address::Event;
@@ -141,7 +143,7 @@ pub async fn run<K: Kernel>(
             }
             Ok(()) = links.changed() => {}
             Ok(()) = routing.changed() => {}
-            Ok(()) = lease.outlook.changed() => {}
+            Ok(()) = lease.status.changed() => {}
             Some(event) = kernel_events.recv() => {
                 let mut needed_depth = handle_kernel_event(&mut runner, &lease, &event);
                 while let Ok(event) = kernel_events.try_recv() {
@@ -178,10 +180,10 @@ pub async fn run<K: Kernel>(
         // A change during the round starts another one, because these are marked as seen before they are read.
         lease.tenure.mark_unchanged();
         lease.set_tenures.mark_unchanged();
-        lease.outlook.mark_unchanged();
+        lease.status.mark_unchanged();
         let tenures = Tenures::read(&lease);
         let holdings = handovers.holdings(&tenures);
-        runner.set_masters(&lease.outlook.borrow().masters);
+        runner.set_masters(lease.status.borrow().by_group(|it| Some(it.master)));
         let state = applied.borrow_and_update().clone();
         let current_links = links.borrow_and_update().clone();
         if stopping {
@@ -233,20 +235,19 @@ pub async fn run<K: Kernel>(
         let mut latest = runner.report().clone();
         latest.warnings.extend(lease_warnings(&lease, &state.state));
         let groups = runner.planned_groups();
-        let mut unclaimable = lease.outlook.borrow().unclaimable.clone();
+        let mut unclaimable = lease.status.borrow().by_group(|it| it.unclaimable.clone());
         let faults = routing.borrow_and_update().clone();
         unclaimable.extend(faults.unclaimable);
         latest.warnings.extend(faults.warnings);
         // The lease thread may not have the newest document yet.
         unclaimable.retain(|name, _| groups.contains(name));
         latest.add_unclaimable_groups(unclaimable, groups.len());
-        for (group, fault) in
-            lease.outlook.borrow().incomplete.iter().filter(|it| groups.contains(it.0))
-        {
-            latest.incomplete.entry(group.clone()).or_insert_with(|| fault.clone());
+        let incomplete = lease.status.borrow().by_group(|it| it.incomplete.clone());
+        for (group, fault) in incomplete.into_iter().filter(|(name, _)| groups.contains(name)) {
+            latest.incomplete.entry(group).or_insert(fault);
         }
         latest.update_unclaimable_sets(state.state.document());
-        let answering = lease.outlook.borrow().answering.clone();
+        let answering = lease.status.borrow().answering.clone();
         latest.vips_attached.extend(answering);
         latest.vips_attached.sort_unstable();
         latest.vips_attached.dedup();
@@ -283,7 +284,7 @@ fn handle_kernel_event<K: Kernel>(
         Event::AddressGone { interface, address } => {
             let is_own_removal = interface != "lo"
                 && lease.counters.own_removals.take(*address, Instant::now().into_std());
-            if interface != "lo" && lease.outlook.borrow().is_removal_drift(*address) {
+            if interface != "lo" && lease.status.borrow().is_removal_drift(*address) {
                 // A link-local address may have been released on this interface, and be held on another.
                 let is_link_local = matches!(address, IpAddr::V6(it) if it.is_unicast_link_local());
                 if !is_own_removal && !is_link_local {
@@ -292,7 +293,7 @@ fn handle_kernel_event<K: Kernel>(
                 lease.inputs.send_command(LeaseCommand::Refresh);
             }
             let is_vip = runner.is_planned_vip(*address);
-            if is_vip && !lease.outlook.borrow().local_conflicts.is_empty() {
+            if is_vip && lease.status.borrow().has_group_where(|it| it.has_local_conflict) {
                 lease.inputs.send_command(LeaseCommand::AddressAdded);
             }
             is_vip
@@ -300,12 +301,12 @@ fn handle_kernel_event<K: Kernel>(
         // The lease thread refreshes its own addresses periodically.
         Event::Address { interface, address } => {
             let is_vip = runner.is_planned_vip(*address);
-            let status = lease.outlook.borrow();
+            let status = lease.status.borrow();
             let needs_poll = if is_vip {
                 // A VRRP daemon on this machine may have become master.
                 !status.attached.contains(address) && interface != "lo"
             } else {
-                !status.unclaimable.is_empty()
+                status.has_group_where(|it| it.unclaimable.is_some())
             };
             if needs_poll {
                 lease.inputs.send_command(LeaseCommand::AddressAdded);
@@ -324,19 +325,18 @@ fn handle_kernel_event<K: Kernel>(
     is_relevant.then_some(ReadDepth::SkipTable)
 }
 
-/// Returns the lease thread's warnings, one line each.
-fn lease_warnings(lease: &LeaseHandle, state: &State) -> Vec<String> {
-    let status = lease.outlook.borrow();
-    let foreign = status.foreign.iter().map(|foreign| {
-        let hint = former_member_hint(state, foreign.source, foreign.is_agent);
-        format!(
-            "vips/{}: an external VRRP master is active: {} with priority {}{}{}",
-            foreign.vip,
-            foreign.source,
-            foreign.priority,
-            if foreign.yielding { "; yielding to it" } else { "" },
-            hint.map(|hint| format!("; {hint}")).unwrap_or_default()
+fn lease_warnings(lease: &LeaseHandle, state: &State) -> Vec<NodeFault> {
+    let status = lease.status.borrow();
+    let masters = status.by_group(|it| it.foreign.clone()).into_iter().map(|(group, master)| {
+        let hint = former_member_hint(state, master.source, master.is_agent);
+        node_fault!(
+            ForeignMaster(group, master.source, master.priority, master.yielding, hint.is_some()),
+            "vips/{group}: an external VRRP master is active: {} with priority {}{}{}",
+            master.source,
+            master.priority,
+            if master.yielding { "; yielding to it" } else { "" },
+            hint.as_ref().map_or_default(|hint| format!("; {hint}"))
         )
     });
-    status.faults.iter().cloned().chain(foreign).collect()
+    status.faults.iter().cloned().chain(masters).collect()
 }

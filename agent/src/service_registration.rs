@@ -57,7 +57,7 @@ pub(crate) async fn run(
         RegistryContext { observer, failures, secrets, authority: fleet.serving.authority() };
     let roles = Roles {
         raft_status: fleet.raft.status.clone(),
-        lease_status: fleet.lease.outlook.clone(),
+        lease_status: fleet.lease.status.clone(),
         authority: fleet.serving.authority(),
     };
     let state = fleet.serving.subscribe();

@@ -37,8 +37,7 @@ use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::kernel_target;
 use lvsmesh_core::model::{AllowedDirectors, Member, NodeId, PoolIndex};
 use lvsmesh_core::state::State;
-use lvsmesh_proto::internal::status::Severity;
-use lvsmesh_proto::internal::v1::SelfResponse;
+use lvsmesh_proto::internal::status::{CauseKind, Severity};
 use lvsmesh_proto::v1;
 
 use crate::fleet::membership::removal_detection::NonMember;
@@ -46,13 +45,14 @@ use crate::fleet::reports::failure_impact::{FailureImpact, critical_real_server_
 use crate::fleet::reports::fleet_service_health::verdict_facts;
 use crate::fleet::reports::fleet_view::liveness_evidence;
 use crate::fleet::reports::member_interfaces::MemberInterfaces;
+use crate::fleet::reports::member_report::MemberReport;
 use crate::fleet::reports::node_status::{
-    NodeError, NodeResponses, base_node_status, holds_any_set, successful_responses,
+    NodeError, NodeResponses, base_node_status, successful_responses,
 };
 use crate::fleet::sets::set_holders::GroupReports;
 use crate::node::identity::Identity;
 use crate::raft::RaftStatus;
-use causes::Evidence;
+use causes::{Evidence, cause_of_kind};
 use services::{count_unchecked_real_servers, service_status};
 use sole_voter::stop_warning;
 
@@ -106,7 +106,7 @@ fn fleet_status_at(
         failure_outage: impact.outage_reason(member.id, Loss::Crash).unwrap_or_default(),
         ..member_status(member, raft, responses.get(&member.id))
     };
-    let has_holder = successful_responses(responses).any(|(_, it)| holds_any_set(it));
+    let has_holder = successful_responses(responses).any(|(_, it)| it.holds_any_set());
     let adaptive_policy = state.reported_adaptive_policy().map(|it| it.name().to_owned());
     let mut status = v1::StatusResponse {
         fleet: state.fleet().to_owned(),
@@ -128,9 +128,10 @@ fn fleet_status_at(
         adaptive_policy: adaptive_policy.unwrap_or_default(),
         subnets: addressing::director_subnets(&MemberInterfaces::new(state, responses)),
     };
-    if leader_with_quorum.is_none() {
-        sole_voter::flag_node_with_restored_disk(&mut status.nodes, responses);
-    }
+    let restored_disk = match leader_with_quorum {
+        None => sole_voter::flag_node_with_restored_disk(&mut status.nodes, responses),
+        Some(_) => None,
+    };
     found_services::set_takeover_risks(&mut status, &services, &reports);
     director_states::set_states(&mut status, state, responses);
     let allowed_directors = AllowedDirectors::new(state.document());
@@ -145,6 +146,7 @@ fn fleet_status_at(
         has_named_sets: state.document().has_named_sets(),
         facts: &facts,
         status: &status,
+        restored_disk: restored_disk.as_ref(),
         has_broken_link: !impact.broken_links().is_empty(),
     };
     let problems = collect::collect_problems(evidence, &services, &impact);
@@ -192,8 +194,13 @@ pub(crate) fn add_non_member_warning(
     Level::Unknown.name().clone_into(&mut summary.state);
     summary.headline = format!("{name} cannot tell whether clients are served");
     let v1::Concern { weight, what, command } = concern.clone();
-    let cause =
-        v1::Cause { weight, what, command, nodes: vec![name.clone()], ..v1::Cause::default() };
+    let cause = v1::Cause {
+        weight,
+        what,
+        command,
+        nodes: vec![name.clone()],
+        ..cause_of_kind(CauseKind::NodeFault)
+    };
     // The other causes only reflect that the members reject this node.
     summary.causes = vec![cause];
     status.concerns.insert(0, concern);
@@ -267,11 +274,11 @@ fn override_status((place, override_entry): (&Place, &Override)) -> v1::Override
 fn member_status(
     member: &Member,
     raft: &RaftStatus,
-    response: Option<&Result<SelfResponse, NodeError>>,
+    response: Option<&Result<MemberReport, NodeError>>,
 ) -> v1::NodeStatus {
     let base = base_node_status(member.id, &member.name, Some(member), raft);
     match response {
-        Some(Ok(SelfResponse { status: Some(reported), page, .. })) => v1::NodeStatus {
+        Some(Ok(report)) => v1::NodeStatus {
             // The name, roles, addresses and Raft role come from this node's state. The rest comes from the member's
             // response.
             id: base.id,
@@ -280,10 +287,10 @@ fn member_status(
             raft: base.raft,
             addresses: base.addresses,
             reachable: true,
-            web_ui: page.clone(),
-            ..reported.clone()
+            web_ui: report.page.clone(),
+            ..report.node_status()
         },
-        Some(Ok(_) | Err(_)) | None => base,
+        Some(Err(_)) | None => base,
     }
 }
 

@@ -41,4 +41,6 @@ pub use senders::{PeerSenders, SenderId, is_virtual_mac};
 pub use sets::MoveStep;
 pub use sets::{SetConfig, SetReport};
 pub use uplink::{MAX_OWN_PACKETS, Neighbours, PROBE_INTERVAL, Traffic, Uplink};
-pub use view::{FleetView, Hold, Move, NodeView, Route, directors_for_policy, is_drained, policy};
+pub use view::{
+    FleetView, GroupView, Hold, Move, NodeView, Route, directors_for_policy, is_drained, policy,
+};

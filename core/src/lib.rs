@@ -31,6 +31,7 @@ pub mod kernel_diff;
 pub mod kernel_target;
 pub mod lease;
 pub mod model;
+pub mod node_fault;
 pub mod notify;
 pub mod packet;
 pub mod pki;

@@ -2,6 +2,7 @@
 //! fleet's state.
 
 pub(crate) mod address_families;
+mod by_group;
 mod discovery;
 mod document_delta;
 mod failover_set;
@@ -28,6 +29,7 @@ mod vip_index;
 
 use std::time::Duration;
 
+pub use by_group::ByGroup;
 pub use discovery::*;
 pub use document_delta::*;
 pub use failover_set::{AllowedDirectors, SetName};

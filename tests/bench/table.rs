@@ -410,7 +410,7 @@ fn benchmark_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
                     inputs,
                     tenure,
                     set_tenures: watch::channel(Default::default()).1,
-                    outlook: lease_status,
+                    status: lease_status,
                     counters: Arc::default(),
                     favoured: RealTimeHandle::default(),
                 },

@@ -1,6 +1,7 @@
 //! `lvsctl status` for a pair, from the nodes' responses through the agent's summary to the text on the screen.
 
 mod agreement;
+mod grouping;
 
 use lvsmesh_agent::transport::peer_error::{PeerError, PeerErrorKind};
 use lvsmesh_core::fleet::peer_identity::Mismatch;

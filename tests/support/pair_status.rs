@@ -6,12 +6,16 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use lvsmesh_agent::fleet::reports::member_report::MemberReport;
 use lvsmesh_agent::fleet::reports::node_status::{NodeError, NodeResponses};
+use lvsmesh_agent::lease::Unleased;
 use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::status::fleet_status;
 use lvsmesh_agent::transport::peer_error::PeerError;
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome};
-use lvsmesh_core::model::{Document, NoQuorum, NodeId, Role, Vip};
+use lvsmesh_core::failover::director_ranking::{Programs, item_fault};
+use lvsmesh_core::model::{Document, NoQuorum, NodeId, Role, SetName, Vip};
+use lvsmesh_core::node_fault;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::{ExclusiveItem, Links, SelfResponse};
 use lvsmesh_proto::v1::{NodeStatus, StatusResponse, TrackedItem};
@@ -48,17 +52,22 @@ pub fn failed_item_on_both() -> StatusResponse {
 pub fn exclusive_item(running: [bool; 2], is_mandatory: bool) -> StatusResponse {
     let [first, second] = running.map(|is_running| {
         let item = ExclusiveItem { name: "haproxy".to_owned(), sets: Vec::new() };
-        let mut response = SelfResponse { exclusive_items: vec![item], ..standby(LVS_1) };
-        response.status.get_or_insert_default().tracked[0].mandatory = is_mandatory;
+        let mut response = MemberReport { exclusive_items: vec![item], ..standby(LVS_1) };
+        response.status.tracked[0].mandatory = is_mandatory;
         if !is_running {
             response = without_haproxy(response);
         }
         if !is_running && is_mandatory {
-            (response.eligible, response.ineligible_reason) = (false, response.doubt.clone());
+            let state = &mut response.set_mut(&SetName::DEFAULT).state;
+            state.ineligible = state.programs.failure().cloned();
         }
         response
     });
-    let first = if first.eligible { holding(first, STARTED_AT) } else { first };
+    let first = if first.ineligibility(&SetName::DEFAULT).is_none() {
+        holding(first, STARTED_AT)
+    } else {
+        first
+    };
     status(LVS_1, Ok(first), Ok(second))
 }
 
@@ -86,21 +95,22 @@ pub fn one_failing_with(error: PeerError) -> StatusResponse {
 }
 
 fn one_unreachable(error: NodeError) -> StatusResponse {
-    let warning = "it cannot commit to the Raft log, so health check results, drains and overrides apply only on \
-                   this node";
-    let mut survivor = SelfResponse {
-        unleased: "sticky".to_owned(),
-        uncommitted_warning: warning.to_owned(),
+    let uncommitted = node_fault!(
+        Uncommitted,
+        "it cannot commit to the Raft log, so health check results, drains and overrides apply only on this node"
+    );
+    let survivor = MemberReport {
+        unleased: Some(Unleased::Sticky),
+        warnings: vec![uncommitted],
         ..holding(cut_off_from(LVS_1), FAILED_AT)
     };
-    survivor.status.get_or_insert_default().warnings.push(warning.to_owned());
     status(LVS_2, Err(error), Ok(survivor))
 }
 
 /// The management network is broken, and `lvs-2` has kept the VIP. Seen from `lvs-1`.
 #[must_use]
 pub fn split() -> StatusResponse {
-    status(LVS_1, Ok(SelfResponse { hears_member: true, ..cut_off_from(LVS_2) }), Err(TIMEOUT))
+    status(LVS_1, Ok(MemberReport { hears_member: true, ..cut_off_from(LVS_2) }), Err(TIMEOUT))
 }
 
 /// The only link of `lvs-1` is down. Seen from `lvs-1`.
@@ -111,9 +121,21 @@ pub fn own_link_down() -> StatusResponse {
 
 /// Returns the status for every combination of five conditions on each director, and with an unreachable `lvs-2`.
 pub fn all_combinations() -> impl Iterator<Item = StatusResponse> {
+    all_combinations_after(|_, _| {})
+}
+
+/// Like [`all_combinations`], but each node's report is sent as a message, which `edit` may change.
+pub fn all_combinations_after(
+    edit: impl Fn(NodeId, &mut SelfResponse) + Copy,
+) -> impl Iterator<Item = StatusResponse> {
+    let send = move |id: NodeId, report: MemberReport| {
+        let mut message = SelfResponse::from(report);
+        edit(id, &mut message);
+        MemberReport::from(message)
+    };
     let response = |bits: u8, other: NodeId| {
         let mut response = if bits & 1 == 0 { standby(LVS_1) } else { cut_off_from(other) };
-        response.fitness.get_or_insert_default().drained = bits & 2 != 0;
+        response.is_drained = bits & 2 != 0;
         let changes = [
             (4, without_haproxy as fn(_) -> _),
             (8, without_carrier),
@@ -123,7 +145,10 @@ pub fn all_combinations() -> impl Iterator<Item = StatusResponse> {
         (bits < 32).then(|| applied.fold(response, |it, (_, change)| change(it))).ok_or(TIMEOUT)
     };
     (0..32).flat_map(move |first| {
-        (0..=32).map(move |second| status(LVS_1, response(first, LVS_2), response(second, LVS_1)))
+        (0..=32).map(move |second| {
+            let first = response(first, LVS_2).map(|it| send(LVS_1, it));
+            status(LVS_1, first, response(second, LVS_1).map(|it| send(LVS_2, it)))
+        })
     })
 }
 
@@ -156,8 +181,8 @@ fn address(last_octet: u8) -> IpAddr {
 
 fn status(
     seen_by: NodeId,
-    first: Result<SelfResponse, NodeError>,
-    second: Result<SelfResponse, NodeError>,
+    first: Result<MemberReport, NodeError>,
+    second: Result<MemberReport, NodeError>,
 ) -> StatusResponse {
     status_of(seen_by, [(LVS_1, first), (LVS_2, second)].into())
 }
@@ -193,7 +218,7 @@ fn status_of(seen_by: NodeId, responses: NodeResponses) -> StatusResponse {
 }
 
 /// Returns the response of a healthy standby that follows `leader`.
-fn standby(leader: NodeId) -> SelfResponse {
+fn standby(leader: NodeId) -> MemberReport {
     let haproxy = TrackedItem {
         kind: "process".to_owned(),
         name: "haproxy".to_owned(),
@@ -210,51 +235,53 @@ fn standby(leader: NodeId) -> SelfResponse {
         started_unix_ms: STARTED_AT,
         ..NodeStatus::default()
     };
-    SelfResponse {
-        status: Some(node),
+    MemberReport {
+        status: node,
         raft_term: TERM,
         raft_leader: leader.0,
-        eligible: true,
         hold_changed_unix_ms: STARTED_AT,
-        ..SelfResponse::default()
+        ..MemberReport::default()
     }
 }
 
 /// Returns the response of a standby that has no leader and cannot reach `other`.
-fn cut_off_from(other: NodeId) -> SelfResponse {
+fn cut_off_from(other: NodeId) -> MemberReport {
     let links = Links { uncalled: vec![other.0], unheard: vec![other.0] };
-    SelfResponse { links: Some(links), ..standby(NodeId(0)) }
+    MemberReport { links: Some(links), ..standby(NodeId(0)) }
 }
 
-fn holding(response: SelfResponse, since_unix_ms: u64) -> SelfResponse {
-    SelfResponse {
-        holding: true,
+fn holding(mut response: MemberReport, since_unix_ms: u64) -> MemberReport {
+    response.set_mut(&SetName::DEFAULT).state.is_holding = true;
+    response.groups["www"].is_claimed = true;
+    MemberReport {
         epoch: TERM,
         lease_remaining_ms: 161,
-        vips_attached: vec![address(100).to_string()],
-        claimed_groups: vec!["www".to_owned()],
+        served: [address(100)].into(),
         hold_changed_unix_ms: since_unix_ms,
         ..response
     }
 }
 
-fn without_haproxy(mut response: SelfResponse) -> SelfResponse {
-    let warning = "a tracked process fails: no `haproxy` process is running (2 probes in a row)";
-    let node = response.status.get_or_insert_default();
-    (node.warnings, node.unready) = (vec![warning.to_owned()], warning.to_owned());
+fn without_haproxy(mut response: MemberReport) -> MemberReport {
+    let reason = "a tracked process fails: no `haproxy` process is running (2 probes in a row)";
+    let fault = item_fault("haproxy", reason);
+    let node = &mut response.status;
+    reason.clone_into(&mut node.unready);
     node.tracked[0] = TrackedItem {
         result: "failing".to_owned(),
         reason: "no haproxy process is running".to_owned(),
         since_unix_ms: FAILED_AT,
         ..node.tracked[0].clone()
     };
-    response.tracked_warnings.insert("haproxy".to_owned(), warning.to_owned());
-    SelfResponse { doubt: warning.to_owned(), ..response }
+    response.warnings.push(fault.clone());
+    response.set_mut(&SetName::DEFAULT).state.programs = Programs::Fail(fault);
+    response
 }
 
-fn without_carrier(mut response: SelfResponse) -> SelfResponse {
-    let reason = "vips/www: eth0 has no carrier".to_owned();
-    response.fitness.get_or_insert_default().unclaimable.insert("www".to_owned(), reason.clone());
-    response.status.get_or_insert_default().warnings.push(reason.clone());
-    SelfResponse { eligible: false, ineligible_reason: reason, ..response }
+fn without_carrier(mut response: MemberReport) -> MemberReport {
+    let fault = node_fault!(NoCarrier("www", "eth0"), "vips/www: eth0 has no carrier");
+    response.groups["www"].fitness.unclaimable = Some(fault.clone());
+    response.warnings.push(fault.clone());
+    response.set_mut(&SetName::DEFAULT).state.ineligible = Some(fault);
+    response
 }

@@ -246,7 +246,7 @@ impl<'a> Wiring<'a> {
                 served: served.clone(),
                 failover_state: self.observer_senders.failover_state.subscribe(),
                 config: self.local_node.current_config.clone(),
-                lease_status: fleet.lease.outlook.clone(),
+                lease_status: fleet.lease.status.clone(),
                 reconciled: report.subscribe(),
                 report: published,
             };
@@ -259,7 +259,7 @@ impl<'a> Wiring<'a> {
                 own: fleet.identity.id,
                 interfaces: interfaces.clone(),
                 applied: routing_state,
-                outlook: fleet.lease.outlook.clone(),
+                lease_status: fleet.lease.status.clone(),
                 links: links.clone(),
                 guard: guard.clone(),
                 faults,

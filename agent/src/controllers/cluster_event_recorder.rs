@@ -23,7 +23,6 @@ use lvsmesh_core::health::probes::HealthView;
 use lvsmesh_core::model::{Member, NodeId, SetName, redacted};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
-use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -34,6 +33,7 @@ use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local::local_service_health::Observer;
 use crate::fleet::reports::fleet_service_health::path_faults_by_service;
+use crate::fleet::reports::member_report::MemberReport;
 use crate::fleet::reports::trial_groups::trial_facts;
 use crate::lease::Tenure;
 use crate::raft::RaftStatus;
@@ -115,7 +115,8 @@ async fn run_event_recorder(monitor: &EventMonitor) {
                 monitor.observer.notify_results.borrow().current_or_recent_failure(),
             );
             let mut failing = failing_components(monitor, &state);
-            let own_conflicts = fleet.lease.outlook.borrow().address_conflicts.clone();
+            let own_conflicts =
+                fleet.lease.status.borrow().by_group(|it| it.address_conflict.clone());
             let conflicts = own_conflicts.into_iter().chain(other_conflicts.clone());
             failing.extend(
                 conflicts.map(|(group, reason)| (MonitoredComponent::Addresses(group), reason)),
@@ -150,7 +151,10 @@ async fn run_event_recorder(monitor: &EventMonitor) {
             record_facts(fleet, trial_facts(&state, &responses)).await;
             let others = responses.iter().filter(|(id, _)| **id != fleet.identity.id);
             let others = others.flat_map(|(_, response)| response);
-            other_conflicts = others.clone().flat_map(|it| it.address_conflicts.clone()).collect();
+            let conflicts =
+                others.clone().flat_map(|it| it.groups.with(|it| it.address_conflict.clone()));
+            other_conflicts =
+                conflicts.map(|(group, conflict)| (group.clone(), conflict)).collect();
             monitor.other_path_faults.send_replace(path_faults_by_service(others));
             let mut facts = Vec::new();
             for (id, response) in responses {
@@ -298,8 +302,8 @@ fn failing_directors(
     let failure = |view: &FleetView, id: &NodeId| {
         let partner = MonitoredComponent::Tracked(state.member(*id)?.name.clone());
         let reason = match view.nodes.get(id).map(|node| &node.fitness) {
-            Some(Fitness { programs: Programs::Fail(reason), .. }) => reason.clone(),
-            Some(fitness) => fitness.score.lowered.clone()?,
+            Some(Fitness { programs: Programs::Fail(fault), .. }) => fault.to_string(),
+            Some(fitness) => fitness.score.lowered.as_ref()?.to_string(),
             None => state.events().reported_state().failing.contains(&partner).then(String::new)?,
         };
         Some((partner, reason))
@@ -313,10 +317,6 @@ fn failing_directors(
     failing
 }
 
-fn health_view(response: &SelfResponse) -> HealthView {
-    response.opinion.clone().map(HealthView::from).unwrap_or_default()
-}
-
 fn leadership_from_status(status: &RaftStatus) -> Leadership {
     match status.leader {
         _ if status.settled && status.backed => Leadership::Own,
@@ -326,12 +326,12 @@ fn leadership_from_status(status: &RaftStatus) -> Leadership {
 }
 
 /// Extracts the facts about kernel drift, certificate expiry and real server health from a node's status.
-fn facts_from_status(node: NodeId, response: SelfResponse) -> Vec<Fact> {
-    let health_fact = match health_view(&response).describe() {
+fn facts_from_status(node: NodeId, response: MemberReport) -> Vec<Fact> {
+    let health_fact = match response.health.as_ref().and_then(HealthView::describe) {
         Some(difference) => Fact::Differs { node, what: difference },
         None => Fact::Agrees(node),
     };
-    let repaired = response.status.filter(|status| status.drift_repaired > 0).map(|status| {
+    let repaired = Some(response.status).filter(|status| status.drift_repaired > 0).map(|status| {
         let (run, count, last) = (response.incarnation, status.drift_repaired, status.last_drift);
         Fact::Repaired { node, run, count, last }
     });
@@ -369,9 +369,8 @@ async fn query_ineligibility(fleet: &FleetHandle, director: &Member) -> Option<S
     let name = &director.name;
     match fleet.query_status(director).await {
         Err(reason) => Some(format!("{name} is unreachable: {reason}")),
-        Ok(SelfResponse { eligible: false, ineligible_reason, .. }) => {
-            Some(format!("{name} is not eligible: {ineligible_reason}"))
+        Ok(report) => {
+            Some(format!("{name} is not eligible: {}", report.ineligibility(&SetName::DEFAULT)?))
         }
-        Ok(_) => None,
     }
 }

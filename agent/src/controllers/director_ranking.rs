@@ -10,6 +10,7 @@ use lvsmesh_core::failover::director_ranking::Criterion;
 use lvsmesh_core::failover::{Controllers, Inquiries, Inquiry, ItemInquiries, PeerSenders};
 use lvsmesh_core::failover::{FleetView, Local, Move, NodeView, Posture, Reports, TICK};
 use lvsmesh_core::model::{NodeId, SetName};
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::clock::raw_now;
@@ -156,7 +157,7 @@ impl RankingDriver {
         let Handover { fleet, observer, config, .. } = &self.handover;
         let (leader, track_interval) =
             (fleet.raft.status.borrow().leader, config.borrow().track.interval);
-        let rival = fleet.lease.outlook.borrow().rival;
+        let rival = fleet.lease.status.borrow().rival;
         let promise = fleet.lease.counters.promise.get();
         let local = Local { leader, rival, deaf: false, promise };
         let (deaf_groups, mut postures) = (observer.deaf_groups.borrow().clone(), BTreeMap::new());
@@ -177,7 +178,7 @@ impl RankingDriver {
     /// Detects a split brain in the default set from the reported takeover counts, because the losing director may
     /// release the VIPs before any of its adverts arrives here.
     fn detect_split_brain(&mut self) {
-        let is_holder = self.handover.fleet.lease.outlook.borrow().claims_default_group;
+        let is_holder = self.handover.fleet.lease.status.borrow().claims_default_group;
         for (id, report) in self.fitness_reports.iter().filter(|(_, it)| !is_holder || !it.holding)
         {
             let previous_count = self.takeover_counts.insert(id, report.takeovers).unwrap_or(0);
@@ -217,7 +218,7 @@ impl RankingDriver {
         own.ineligible = node_report
             .borrow()
             .obstacle_to_holding(state, fleet.identity.id, &SetName::DEFAULT)
-            .or_else(|| fleet.raft.is_stopping().then(String::new));
+            .or_else(|| fleet.raft.is_stopping().then(NodeFault::default));
         if let Some(links) = &readiness.borrow().links {
             own.unreachable = node_ids(&links.uncalled);
         }
@@ -228,10 +229,12 @@ impl RankingDriver {
         own.unheard = self.fitness_reports.unheard(fleet.identity.id, voters);
         let holding = matches!(*fleet.lease.tenure.borrow(), Tenure::Holding { .. });
         {
-            let lease_status = fleet.lease.outlook.borrow();
+            let lease_status = fleet.lease.status.borrow();
             (own.hold, own.yielding) =
                 (hold_state(holding, lease_status.unleased.is_none()), lease_status.yielding);
-            own.unadvertised.clone_from(&lease_status.unadvertised);
+            for group in lease_status.groups_where(|it| it.view.is_unadvertised) {
+                own.groups[group].is_unadvertised = true;
+            }
             let senders = own.senders.insert(lease_status.senders.clone());
             let room = MAX_SENDERS.saturating_sub(senders.len());
             senders.extend(observer.evidence.own_senders.borrow().iter().take(room));
@@ -291,7 +294,7 @@ async fn hand_over_lease(handover: Handover, planned: Move) {
     let Some(to) = handover.fleet.applied_state().member(planned.to).cloned() else { return };
     tracing::warn!(
         to = to.name,
-        reason = planned.deficit.reason,
+        reason = planned.deficit.reason.sentence,
         "handing the VIPs over to a higher-ranked director"
     );
     if let Err(error) = vip_handover::execute_planned_move(&handover, &to, &planned).await {

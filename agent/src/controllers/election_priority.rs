@@ -65,7 +65,7 @@ pub async fn run(
     shutdown: CancellationToken,
 ) {
     let (state, status) = (raft.state.clone(), raft.status.clone());
-    let LeaseHandle { inputs, outlook: lease_status, .. } = lease;
+    let LeaseHandle { inputs, status: lease_status, .. } = lease;
     let sync = sync_election_settings(
         (own_id, &interfaces),
         state,
@@ -255,13 +255,14 @@ mod tests {
         reference_vip,
     };
     use crate::lease::queue;
+    use lvsmesh_core::node_fault::NodeFault;
 
     fn all_voters() -> BTreeSet<NodeId> {
         BTreeSet::from([LVS_1, LVS_2, WEB_1])
     }
 
     fn sample_report(ineligible: Option<&str>) -> NodeReport {
-        NodeReport { ineligible: ineligible.map(ToOwned::to_owned), ..NodeReport::default() }
+        NodeReport { ineligible: ineligible.map(NodeFault::unclassified), ..NodeReport::default() }
     }
 
     #[test]

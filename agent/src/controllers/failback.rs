@@ -54,7 +54,7 @@ async fn poll_while_holding(handover: &Handover) {
         }
         let mut held = lease.held_epochs();
         // Without a quorum the default set cannot be moved, and observations from that time must not count.
-        if lease.outlook.borrow().unleased.is_some() {
+        if lease.status.borrow().unleased.is_some() {
             held.remove(&SetName::DEFAULT);
         }
         let manual_moves = manual_moves.borrow_and_update().clone();

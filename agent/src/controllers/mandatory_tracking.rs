@@ -10,6 +10,9 @@ use std::time::Duration;
 use lvsmesh_core::failover::TICK;
 use lvsmesh_core::kernel_target::{BlockedVips, Exclusion, blocked_vips};
 use lvsmesh_core::model::{Document, NodeId, SetName, Vip};
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::FaultKind;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::vrrp::Master;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::socket_listing::VrrpDaemons;
@@ -32,9 +35,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Advert intervals after the start in which a group without a known master may have one outside the fleet.
 const LISTENING_INTERVALS: u32 = 4;
-
-const STILL_BLOCKING: &str =
-    "it still drops packets to the VIPs because of a mandatory tracked item";
 
 #[derive(Debug)]
 pub(crate) struct MandatoryTracking {
@@ -97,19 +97,28 @@ async fn forward_reports(
     }
 }
 
+fn still_blocking() -> NodeFault {
+    node_fault!(
+        StillBlocking,
+        "it still drops packets to the VIPs because of a mandatory tracked item"
+    )
+}
+
 fn add_exclusions(report: &mut NodeReport, tracked: &TrackedResults, status: &TableStatus) {
-    report.warnings.extend(status.warning.clone());
+    report.warnings.extend(
+        status.warning.as_ref().map(|it| NodeFault::from_error(FaultKind::BlockingFailed, it)),
+    );
     report.ineligible = report
         .ineligible
         .take()
         .or_else(|| tracked.common().ineligible_reason())
-        .or_else(|| status.is_inherited.then(|| STILL_BLOCKING.to_owned()));
+        .or_else(|| status.is_inherited.then(still_blocking));
     if report.ineligible.is_some() {
         return;
     }
     report.excluded_sets = tracked.excluded_sets();
     for set in &status.blocked_sets {
-        report.excluded_sets.entry(set.clone()).or_insert_with(|| STILL_BLOCKING.to_owned());
+        report.excluded_sets.entry(set.clone()).or_insert_with(still_blocking);
     }
     report.ineligible = report.excluded_sets.get(&SetName::DEFAULT).cloned();
 }
@@ -136,7 +145,7 @@ async fn block_while_excluded(
     let mut next_check_at = Instant::now();
     let mut listening_until = BTreeMap::new();
     loop {
-        let masters = lease_status.borrow_and_update().masters.clone();
+        let masters = lease_status.borrow_and_update().by_group(|it| Some(it.master));
         let has_daemon = has_mandatory_item(&config) && !daemons.current().await.is_empty();
         let state = Arc::clone(&served.borrow_and_update().state);
         let now = Instant::now();
@@ -264,6 +273,7 @@ async fn update_table(
 mod tests {
     use super::*;
     use crate::health::track::results::Reading;
+    use lvsmesh_core::node_fault::sentences;
 
     fn blocking(set: &str) -> TableStatus {
         TableStatus { blocked_sets: [SetName::new(set)].into(), ..TableStatus::default() }
@@ -285,13 +295,13 @@ mod tests {
         let steps = async {
             status.send_replace(blocking("default"));
             published.changed().await.unwrap();
-            assert_eq!(published.borrow().ineligible.as_deref(), Some(STILL_BLOCKING));
+            assert_eq!(published.borrow().ineligible, Some(still_blocking()));
 
             let warning = Some("no nft".into());
             status.send_replace(TableStatus { warning, ..TableStatus::default() });
             published.changed().await.unwrap();
             assert_eq!(published.borrow().ineligible, None);
-            assert_eq!(published.borrow().warnings, ["no nft"]);
+            assert_eq!(sentences(&published.borrow().warnings), ["no nft"]);
         };
         tokio::select! {
             () = forward => panic!("it ended"),
@@ -303,10 +313,10 @@ mod tests {
     fn director_is_ineligible_only_for_the_sets_that_are_excluded_or_blocked() {
         let eligibility =
             |kernel_fault: Option<&str>, tracked: &TrackedResults, status: TableStatus| {
-                let ineligible = kernel_fault.map(str::to_owned);
+                let ineligible = kernel_fault.map(NodeFault::unclassified);
                 let mut report = NodeReport { ineligible, ..NodeReport::default() };
                 add_exclusions(&mut report, tracked, &status);
-                assert_eq!(report.ineligible.as_deref(), report.ineligible_for(&SetName::DEFAULT));
+                assert_eq!(report.ineligible.as_ref(), report.ineligible_for(&SetName::DEFAULT));
                 ["default", "db"].map(|set| report.ineligible_for(&SetName::new(set)).is_none())
             };
         let (passing, mut failing) = (TrackedResults::default(), TrackedResults::default());

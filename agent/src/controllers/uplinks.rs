@@ -21,7 +21,6 @@ use std::time::Duration;
 use lvsmesh_core::failover::{Inquiries, Inquiry, PROBE_INTERVAL};
 use lvsmesh_core::kernel_target::Interfaces;
 use lvsmesh_core::model::{NoQuorum, NodeId, Vip};
-use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::interface::look_up;
@@ -29,6 +28,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::fleet::local::local_service_health::{Observer, UplinkSenders};
 use crate::fleet::sets::held_sets::groups_allowed_on;
+use crate::lease::GroupStatus;
 use crate::lease::{LeaseCommand, LeaseHandle};
 use crate::raft::RaftHandle;
 use crate::watch_channel::send_if_changed;
@@ -77,7 +77,7 @@ pub(crate) async fn probe_uplinks(
                 if has_other_directors { groups_allowed_on(&state, own_id) } else { Vec::new() };
             groups = interfaces.vips(&probed);
             let declared = interfaces.vips(&state.declared_document().vips);
-            let claimed = lease.outlook.borrow().claimed_groups().cloned().collect();
+            let claimed = lease.status.borrow().claimed_groups().cloned().collect();
             uplinks.resolve_targets(&groups, &declared, &claimed, &members);
             own_senders::publish(&groups, &lease, &observer.evidence);
         }
@@ -238,7 +238,7 @@ impl Uplinks {
     /// Watches for the clients' traffic wherever the members are silent. Returns the held VIP groups that have clients.
     fn watch_clients(&mut self, groups: &[Vip], lease: &LeaseHandle) -> BTreeSet<String> {
         let is_held = |vip: &&Vip| {
-            matches!(lease.outlook.borrow().claims.get(&vip.name), Some(Claim::Held(_)))
+            lease.status.borrow().groups.get(&vip.name).is_some_and(GroupStatus::is_claimed)
         };
         let mut with_clients = BTreeSet::new();
         for (key, probe) in &mut self.probes {

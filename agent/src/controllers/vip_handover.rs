@@ -21,7 +21,7 @@ use lvsmesh_core::model::{Member, NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_kernel::clock::raw_now;
-use lvsmesh_proto::internal::v1::{SelfResponse, SyncLogRequest};
+use lvsmesh_proto::internal::v1::SyncLogRequest;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::Instrument as _;
@@ -35,6 +35,7 @@ use crate::fleet::local::failback_handle::FailbackHandle;
 use crate::fleet::local::failover_readiness::FailoverReadiness;
 use crate::fleet::local::local_service_health::Observer;
 use crate::fleet::reports::fleet_view;
+use crate::fleet::reports::member_report::MemberReport;
 use crate::fleet::reports::node_status::{NodeError, NodeResponses, successful_responses};
 use crate::fleet::sets::failover_traces::handover_span;
 use crate::health::track::results::TrackedResults;
@@ -259,7 +260,7 @@ async fn hand_over_leadership(handover: &Handover, reason: &str, deadline: Insta
     };
     let Some(successor) = successor else { return };
     tracing::info!(to = successor.name, "handing over leadership before stopping");
-    let held_vips = fleet.lease.outlook.borrow().claims_default_group;
+    let held_vips = fleet.lease.status.borrow().claims_default_group;
     let machine =
         new_handover_state_machine(fleet, successor.id, Route::Direct).without_disk_test();
     let handover = async {
@@ -287,8 +288,9 @@ async fn wait_for_successor_claim(fleet: &FleetHandle, successor: &Member) {
     loop {
         let responses = fleet.query_nodes([successor.clone()]).await;
         if successful_responses(&responses).all(|(_, it)| {
-            !it.eligible
-                || (it.holding && !(it.vips_attached.is_empty() && it.claimed_groups.is_empty()))
+            !it.is_eligible()
+                || (it.holds_default_set()
+                    && (!it.served.is_empty() || it.claimed_groups().next().is_some()))
         }) {
             return;
         }
@@ -397,7 +399,7 @@ async fn validate_target(fleet: &FleetHandle, name: &str) -> Result<Member, Call
         );
         view.nodes.extend(FleetView::new(&fleet.applied_state(), &view.voters, target).nodes);
         if let Some(objection) = view.objection(own_id, member.id) {
-            return Err(ineligible_error(objection));
+            return Err(ineligible_error(objection.sentence));
         }
         if member.id == own_id || view.is_electable(member.id) {
             return Ok(member);
@@ -420,7 +422,7 @@ async fn select_best_target(fleet: &FleetHandle) -> Result<Member, CallError> {
     if let Some(member) = best.and_then(|id| state.member(id)) {
         return Ok(member.clone());
     }
-    let reason = |(id, response): (NodeId, Result<SelfResponse, NodeError>)| {
+    let reason = |(id, response): (NodeId, Result<MemberReport, NodeError>)| {
         let member = state.member(id).filter(|_| id != own_id)?;
         let obstacle = check_voting_director(fleet, member).and(check_eligible(response)).err()?;
         Some(format!("{}: {obstacle}", member.name))
@@ -453,7 +455,7 @@ fn most_up_to_date_voter(fleet: &FleetHandle) -> Option<Member> {
 async fn query_eligible_status(
     fleet: &FleetHandle,
     member: &Member,
-) -> Result<SelfResponse, String> {
+) -> Result<MemberReport, String> {
     check_voting_director(fleet, member)?;
     check_eligible(fleet.query_status(member).await)
 }
@@ -469,12 +471,9 @@ fn check_voting_director(fleet: &FleetHandle, member: &Member) -> Result<(), Str
     Ok(())
 }
 
-fn check_eligible(response: Result<SelfResponse, NodeError>) -> Result<SelfResponse, String> {
+fn check_eligible(response: Result<MemberReport, NodeError>) -> Result<MemberReport, String> {
     let response = response.map_err(|reason| format!("it is unreachable: {reason}"))?;
-    match response {
-        SelfResponse { eligible: true, .. } => Ok(response),
-        SelfResponse { ineligible_reason, .. } => Err(ineligible_reason),
-    }
+    response.ineligibility(&SetName::DEFAULT).map_or(Ok(response), |fault| Err(fault.sentence))
 }
 
 /// Returns the time until which the target is polled, for a call that began at `started_at` and ends at `deadline`.
@@ -507,7 +506,8 @@ async fn wait_for_new_holder(
             Err(_) => "timed out asking which node holds the VIPs".to_owned(),
             Ok(responses) => {
                 let mut holders = responses.iter().filter_map(|(id, response)| {
-                    let status = response.as_ref().ok().filter(|response| response.holding)?;
+                    let status =
+                        response.as_ref().ok().filter(|response| response.holds_default_set())?;
                     Some((*id, status.epoch))
                 });
                 let state = fleet.raft.state.borrow().state.clone();
@@ -530,7 +530,7 @@ async fn wait_for_new_holder(
 /// Returns the epoch of the member's tenure as holder, or `None` if it does not report holding all VIPs.
 async fn query_tenure_epoch(fleet: &FleetHandle, member: &Member) -> Option<u64> {
     let response = fleet.query_status(member).await.ok()?;
-    (response.holding && !response.is_adding_addresses).then_some(response.epoch)
+    (response.holds_default_set() && !response.is_adding_addresses).then_some(response.epoch)
 }
 
 #[cfg(test)]

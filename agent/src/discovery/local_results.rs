@@ -5,13 +5,11 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Command, SourceStatus};
 use lvsmesh_core::model::{Member, Pool, PoolSource};
-use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::time::sleep;
 
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::reports::node_status::{
-    holds_any_set, successful_responses, uncommitted_discovery,
-};
+use crate::fleet::reports::member_report::MemberReport;
+use crate::fleet::reports::node_status::{successful_responses, uncommitted_discovery};
 
 /// Shorter than the time for which a returning director leaves the election to the holder.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -24,7 +22,7 @@ pub(super) async fn follow_holder(fleet: &FleetHandle) {
         if is_standby()
             && fleet.applied_state().member(fleet.identity.id).is_some_and(Member::is_director)
         {
-            adopt(fleet, |response| is_standby() && holds_any_set(response)).await;
+            adopt(fleet, |response| is_standby() && response.holds_any_set()).await;
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -38,7 +36,7 @@ pub(super) async fn take_over(fleet: &FleetHandle) {
     }
 }
 
-async fn adopt(fleet: &FleetHandle, is_source: impl Fn(&SelfResponse) -> bool) {
+async fn adopt(fleet: &FleetHandle, is_source: impl Fn(&MemberReport) -> bool) {
     let is_listed = |pool: &Pool| matches!(pool.source, PoolSource::Listed(_));
     if fleet.applied_state().document().pools.iter().all(is_listed) {
         return;
@@ -48,15 +46,14 @@ async fn adopt(fleet: &FleetHandle, is_source: impl Fn(&SelfResponse) -> bool) {
         .filter(|(id, it)| *id != fleet.identity.id && is_source(it));
     let with_results =
         sources.map(|(_, it)| it).filter(|it| uncommitted_discovery(it).next().is_some());
-    let Some(response) = with_results.max_by_key(|it| holds_any_set(it)) else { return };
-    let has_same_document =
-        response.status.as_ref().is_some_and(|it| it.revision == state.revision());
+    let Some(response) = with_results.max_by_key(|it| it.holds_any_set()) else { return };
+    let has_same_document = response.status.revision == state.revision();
     let has_own_results = fleet.serving.has_uncommitted_discovery();
     for result in
         uncommitted_discovery(response).filter(|it| state.discovered(&it.pool) != Some(it))
     {
         // An entry that the other director has not seen may be newer than anything but a source's current answer.
-        let is_current = holds_any_set(response) && result.status == SourceStatus::Synced;
+        let is_current = response.holds_any_set() && result.status == SourceStatus::Synced;
         // A director that has just lost a split may have read the source while the winner could not.
         let is_newer = response.applied >= state.applied()
             && !(*fleet.serving.has_served_alone.borrow() && has_own_results);

@@ -141,7 +141,10 @@ async fn pool_tracks_file_and_keeps_real_servers_on_errors() {
     write_file(r#"[{"targets": ["10.0.0.1:80", "255.255.255.255:80"], "colour": 1}]"#);
     log.wait_for_pool("synced", &[80]).await;
     let messages = warnings.summary_lines();
-    assert!(messages[0].contains("colour") && messages[0].contains("and 1 more"), "{messages:?}");
+    assert!(
+        messages[0].sentence.contains("colour") && messages[0].sentence.contains("and 1 more"),
+        "{messages:?}"
+    );
     write_file(r#"[{"targets": ["10.0.0.1:80", "10.0.0.1:81"]}]"#);
     log.wait_for_pool("synced", &[80, 81]).await;
     write_file("[{");

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use lvsmesh_core::discovery::Warnings;
 use lvsmesh_core::model::{Document, PoolSource};
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_proto::internal::v1::BridgingServer;
 use tokio::sync::watch;
 
@@ -56,12 +58,16 @@ impl SourceWarnings {
 
     /// Returns one summary line for each pool that has warnings.
     #[must_use]
-    pub(crate) fn summary_lines(&self) -> Vec<String> {
+    pub(crate) fn summary_lines(&self) -> Vec<NodeFault> {
         let summarize = |(pool, PoolReport { warnings, .. }): (&String, &PoolReport)| {
             let first = warnings.kept.first()?;
             Some(match warnings.count() - 1 {
-                0 => format!("pool `{pool}`: ignored in the discovery result: {first}"),
-                more => format!(
+                0 => node_fault!(
+                    DiscoveryEntriesIgnored(pool, first),
+                    "pool `{pool}`: ignored in the discovery result: {first}"
+                ),
+                more => node_fault!(
+                    DiscoveryEntriesIgnored(pool, more, first),
                     "pool `{pool}`: ignored in the discovery result: {first}; and {more} more: see the log"
                 ),
             })
@@ -81,10 +87,13 @@ mod tests {
         assert!(warnings.set("web", &lines) && !warnings.set("web", &lines));
         assert!(warnings.set("mail", &Warnings::from_iter(vec!["[0].port".to_owned(); 900])));
         let summary = warnings.summary_lines();
-        assert_eq!(summary[1], "pool `web`: ignored in the discovery result: [0].colour");
-        assert!(summary[0].ends_with("[0].port; and 899 more: see the log"), "{summary:?}");
+        assert_eq!(summary[1].sentence, "pool `web`: ignored in the discovery result: [0].colour");
+        assert!(
+            summary[0].sentence.ends_with("[0].port; and 899 more: see the log"),
+            "{summary:?}"
+        );
         assert!(warnings.set("mail", &Warnings::default()));
         warnings.retain(|pool| pool != "web");
-        assert_eq!(warnings.summary_lines(), [""; 0]);
+        assert_eq!(warnings.summary_lines(), []);
     }
 }

@@ -12,7 +12,7 @@ use lvsmesh_core::doctor::modules::{IPVS, needed};
 use lvsmesh_core::doctor::network::Foreign;
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, Severity};
 use lvsmesh_core::document::strict_pair_warning;
-use lvsmesh_core::failover::director_ranking::disconnected;
+use lvsmesh_core::failover::director_ranking::{GroupFitness, disconnected};
 use lvsmesh_core::kernel_target::{Holdings, plan_node_holding};
 use lvsmesh_core::model::{Member, NoQuorum};
 use lvsmesh_core::state::State;
@@ -36,7 +36,7 @@ use crate::fleet::reports::director_differences::director_differences;
 use crate::fleet::reports::failure_impact::{
     ADD_DIRECTOR_COMMAND, FailureImpact, only_director_note,
 };
-use crate::fleet::reports::fleet_view::{LOG_LAG_WARNING, node_ids};
+use crate::fleet::reports::fleet_view::{lagging_log, node_ids};
 use crate::fleet::sets::held_sets::own_sets;
 use crate::lease::{FilterFault, LeaseStatus};
 use crate::reconcile::NodeReport;
@@ -58,7 +58,7 @@ impl Doctor {
     /// Returns all findings for this machine, worst first.
     pub async fn examine(&self) -> Vec<Finding> {
         let state = self.fleet.applied_state();
-        let lease_status = self.fleet.lease.outlook.borrow().clone();
+        let lease_status = self.fleet.lease.status.borrow().clone();
         let member = state.member(self.fleet.identity.id);
         let purpose = self.roles_and_desired_state(&state, member, &lease_status);
         // Look up only IPVS. The reconciler's report already has the kernel's errors for the other modules.
@@ -84,11 +84,8 @@ impl Doctor {
             ago: drifted_at.elapsed(),
         });
 
-        let tracked = self.observer.failover_state.borrow().tracked_item_failures.clone();
         let ineligibility = own_sets(state.document(), member).into_iter().find_map(|set| {
-            let is_tracked =
-                |cause: &&str| tracked.values().flatten().any(|it| it.as_str() == *cause);
-            let cause = report.ineligible_for(&set).filter(|cause| !is_tracked(cause))?;
+            let cause = report.ineligible_for(&set).filter(|it| it.tracked_item().is_none())?;
             let is_about_one_set =
                 state.document().has_named_sets() && !report.has_node_wide_fault();
             let action = if is_about_one_set {
@@ -96,7 +93,7 @@ impl Doctor {
             } else {
                 "hold the VIPs".to_owned()
             };
-            Some((action, cause.to_owned()))
+            Some((action, cause.to_string()))
         });
 
         let mut findings = doctor::examine(&machine, &purpose);
@@ -153,7 +150,7 @@ impl Doctor {
         for problem in self.fleet.lease.counters.lossy_link_warnings(&state) {
             let remedy = "check the cables, switch ports and error counters (`ip -s link`) of both machines; if all of \
                  this node's links are lossy, move the VIPs with `lvsctl failover`";
-            findings.push(Finding::warning(Check::Interface, problem, remedy));
+            findings.push(Finding::warning(Check::Interface, problem.sentence, remedy));
         }
         findings.extend(self.failover_findings(&lease_status));
         findings.extend(self.blocked_port_findings(&state).await);
@@ -185,7 +182,10 @@ impl Doctor {
         let lines =
             [checks.warnings(), self.failover_readiness.borrow().warnings(&checks)].concat();
         let remedy = "on every director, install the programs, files and kernel modules that the document needs, or change the document";
-        lines.into_iter().map(|it| Finding::warning(Check::Configuration, it, remedy)).collect()
+        lines
+            .into_iter()
+            .map(|it| Finding::warning(Check::Configuration, it.sentence, remedy))
+            .collect()
     }
 
     /// Returns findings for failing tracked items and notify scripts, a rejected configuration, a lagging log, unserved
@@ -200,7 +200,7 @@ impl Doctor {
         }
         let remedy = "repair the script; without `ensure` it is not retried, so run it by hand";
         for reason in self.observer.notify_results.borrow().failures_by_script().into_values() {
-            findings.push(Finding::warning(Check::Configuration, reason, remedy));
+            findings.push(Finding::warning(Check::Configuration, reason.sentence, remedy));
         }
         if let Some(problem) = self.observer.faults.config_warning.borrow().clone() {
             let remedy = "the agent keeps its previous settings";
@@ -208,16 +208,16 @@ impl Doctor {
         }
         if failover.is_raft_log_lagging {
             let remedy = "stop no other voter until it has caught up";
-            findings.push(Finding::warning(Check::Log, LOG_LAG_WARNING, remedy));
+            findings.push(Finding::warning(Check::Log, lagging_log().sentence, remedy));
         }
         let remedy =
             "free the address, or remove it from the group; the other addresses are served";
-        findings.extend(lease_status.unserved_addresses.iter().map(|(group, reason)| {
-            Finding::fault(Check::Vip, format!("vips/{group}: {reason}"), remedy)
-        }));
-        for (group, conflict) in &lease_status.address_conflicts {
-            if !lease_status.unserved_addresses.contains_key(group) {
-                let problem = format!("vips/{group}: {conflict}");
+        for (group, reason) in lease_status.by_group(|it| it.unserved_address.clone()) {
+            findings.push(Finding::fault(Check::Vip, format!("vips/{group}: {reason}"), remedy));
+        }
+        for (name, group) in &lease_status.groups {
+            if let (Some(conflict), None) = (&group.address_conflict, &group.unserved_address) {
+                let problem = format!("vips/{name}: {conflict}");
                 findings.push(Finding::warning(Check::Vip, problem, doctor::STRANGER_REMEDY));
             }
         }
@@ -282,7 +282,7 @@ impl Doctor {
     /// Returns the kernel modules that this node would need as the holder. Omits IPVS itself, which the node's report
     /// covers.
     pub(crate) fn needed_modules(&self, state: &State) -> BTreeSet<String> {
-        let lease_status = self.fleet.lease.outlook.borrow().clone();
+        let lease_status = self.fleet.lease.status.borrow().clone();
         let member = state.member(self.fleet.identity.id);
         let mut modules = needed(&self.roles_and_desired_state(state, member, &lease_status));
         modules.retain(|name| {
@@ -307,11 +307,12 @@ impl Doctor {
         let fitness = self.fleet.local.fitness();
         let eligible = !self.report.borrow().has_node_wide_fault();
         let remedy = "check the interface with `ip address`; other VIP groups are not affected";
-        let reasons = fitness.unclaimable.values().filter(|_| eligible && !has_other_fault);
-        let unclaimable = reasons.map(|reason| Finding::fault(Check::Interface, reason, remedy));
-        let unreachable_gateways = fitness.connected.iter().filter(|(_, connected)| !**connected).map(|(group, _)| {
+        let reasons = fitness.unclaimable().filter(|_| eligible && !has_other_fault);
+        let unclaimable =
+            reasons.map(|(_, fault)| Finding::fault(Check::Interface, &fault.sentence, remedy));
+        let unreachable_gateways = fitness.groups.names_where(GroupFitness::is_disconnected).map(|group| {
             let remedy = "check the default route, the switch port and its VLAN; a gateway that is down moves no VIP";
-            Finding::warning(Check::Interface, disconnected(group), remedy)
+            Finding::warning(Check::Interface, disconnected(group).sentence, remedy)
         });
         unclaimable.chain(unreachable_gateways).collect()
     }
@@ -391,8 +392,11 @@ fn foreign_routers(state: &State, lease_status: &LeaseStatus) -> Vec<Foreign> {
     let groups: BTreeMap<&str, _> =
         state.document().vips.iter().map(|vip| (vip.name.as_str(), vip)).collect();
     let mut routers = Vec::new();
-    for foreign in lease_status.foreign.iter().chain(&lease_status.neighbours) {
-        let Some(group) = groups.get(foreign.vip.as_str()) else { continue };
+    let masters = lease_status.by_group(|it| it.foreign.clone());
+    for (name, foreign) in
+        masters.into_iter().chain(lease_status.by_group(|it| it.neighbour.clone()))
+    {
+        let Some(group) = groups.get(name.as_str()) else { continue };
         routers.push(Foreign {
             group: group.name.clone(),
             vrid: group.vrrp.vrid,

@@ -21,7 +21,10 @@ pub(super) fn bgp_route_findings(state: &State, node: &str, routes: &OwnRoutes) 
     let remedy =
         "check the routing daemon with `birdc show protocols` or `vtysh -c 'show bgp summary'`";
     findings.extend(
-        routes.warnings().into_iter().map(|problem| Finding::warning(Check::Bgp, problem, remedy)),
+        routes
+            .warnings()
+            .into_iter()
+            .map(|problem| Finding::warning(Check::Bgp, problem.sentence, remedy)),
     );
     if routes.bgp_sessions.is_none() {
         let problem = "the agent cannot tell whether a router receives its routes";

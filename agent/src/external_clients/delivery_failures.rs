@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use lvsmesh_core::model::redacted;
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 
 /// The last error of each failing notification target or registry. Filled only on the node that sends to them.
 #[derive(Clone, Debug, Default)]
@@ -34,20 +36,26 @@ impl DeliveryFailures {
     }
 
     /// Returns one warning for each failing target of `fleet.notifications`.
-    pub(crate) fn notification_warnings(&self) -> Vec<String> {
+    pub(crate) fn notification_warnings(&self) -> Vec<NodeFault> {
         let line = |(target, reason): (&String, &String)| {
             let target = redacted(target);
-            format!("`fleet.notifications`: cannot deliver to {target}, retrying: {reason}")
+            node_fault!(
+                NotificationFailed(target, reason),
+                "`fleet.notifications`: cannot deliver to {target}, retrying: {reason}"
+            )
         };
         self.lock().iter().map(line).collect()
     }
 
     /// Returns one warning for each failing registry of `fleet.publish`.
-    pub(crate) fn publish_warnings(&self) -> Vec<String> {
+    pub(crate) fn publish_warnings(&self) -> Vec<NodeFault> {
         let line = |(registry, reason): (&String, &String)| {
             // Most reasons already begin with the registry's name.
-            let registry = if reason.starts_with(registry) { "" } else { &format!("{registry}: ") };
-            format!("`fleet.publish`: cannot publish all services, retrying: {registry}{reason}")
+            let prefix = if reason.starts_with(registry) { "" } else { &format!("{registry}: ") };
+            node_fault!(
+                PublishingFailed(registry, reason),
+                "`fleet.publish`: cannot publish all services, retrying: {prefix}{reason}"
+            )
         };
         self.lock().iter().map(line).collect()
     }

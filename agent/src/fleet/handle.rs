@@ -9,7 +9,6 @@ use lvsmesh_core::failover::SetReport;
 use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
 use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::State;
-use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::sync::RwLock;
 
 use super::calls::leader_forwarding::Leader;
@@ -20,6 +19,7 @@ use super::membership::removal_detection::MembershipState;
 use super::reports::status_report_store::StatusReports;
 use super::sets::failover_traces::FailoverTraces;
 use super::sets::set_handovers::SetHandovers;
+use crate::fleet::reports::member_report::MemberReport;
 use crate::lease::LeaseHandle;
 use crate::node::identity::Identity;
 use crate::raft::RaftHandle;
@@ -29,7 +29,7 @@ use crate::transport::channels::Channels;
 /// Provides this node's own status. Implemented in a higher layer, because every subsystem contributes to the status.
 pub(crate) trait LocalStatus: Debug + Send + Sync {
     /// Returns the response to another node's status request.
-    fn status(&self) -> SelfResponse;
+    fn status(&self) -> MemberReport;
     /// Returns this director's faults and score, by which it is ranked as a candidate to hold the VIPs.
     fn fitness(&self) -> Fitness;
     /// Returns this director's state in each named failover set that it may hold or still holds.

@@ -7,6 +7,7 @@ pub(crate) mod fitness_report;
 pub(crate) mod fleet_service_health;
 pub(crate) mod fleet_view;
 pub(crate) mod member_interfaces;
+pub mod member_report;
 pub mod node_status;
 pub(crate) mod route_announcement_status;
 pub(crate) mod status_report_store;

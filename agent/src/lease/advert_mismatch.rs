@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::model::keyword_enum;
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::Mismatch;
 
@@ -89,7 +91,7 @@ impl Mismatches {
     }
 
     /// Returns one warning for each recent mismatch.
-    pub(super) fn warnings(&self, now: Mono, group: &str) -> impl Iterator<Item = String> {
+    pub(super) fn warnings(&self, now: Mono, group: &str) -> impl Iterator<Item = NodeFault> {
         let recent = self.by_sender_and_reason.iter().filter(move |(_, it)| it.is_recent(now));
         recent.map(move |((source, reason), record)| {
             let consequence = match reason {
@@ -98,7 +100,8 @@ impl Mismatches {
                     "do not match this group's configuration"
                 }
             };
-            format!(
+            node_fault!(
+                AdvertMismatch(group, source, record.description),
                 "vips/{group}: VRRP adverts from {source} {consequence}: {}",
                 record.description
             )
@@ -118,8 +121,9 @@ mod tests {
         assert!(mismatches.record(at(0), first, Reason::Ttl, "TTL 254 instead of 255"));
         assert!(!mismatches.record(at(1), first, Reason::Ttl, "TTL 253 instead of 255"));
         assert!(mismatches.record(at(2), second, Reason::Addresses, "addresses A instead of B"));
-        let warnings =
-            |mismatches: &Mismatches, now| mismatches.warnings(now, "web").collect::<Vec<_>>();
+        let warnings = |mismatches: &Mismatches, now| {
+            mismatches.warnings(now, "web").map(|it| it.sentence).collect::<Vec<_>>()
+        };
         assert_eq!(
             warnings(&mismatches, at(3)),
             [

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use lvsmesh_core::lease::LinkLoss;
 use lvsmesh_core::model::{NodeId, SetName};
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
 use tokio::sync::watch;
@@ -87,10 +89,11 @@ impl Counters {
     }
 
     /// Returns a warning for each lossy link to a voter.
-    pub(crate) fn lossy_link_warnings(&self, state: &State) -> Vec<String> {
+    pub(crate) fn lossy_link_warnings(&self, state: &State) -> Vec<NodeFault> {
         let lossy = self.link_loss_by_name(state).into_iter().filter(|(_, loss)| loss.is_lossy);
         let warning = |(voter, loss): (String, LinkLoss)| {
-            format!(
+            node_fault!(
+                LossyLink(voter, loss.percent),
                 "the link to {voter} loses packets: {} % of the heartbeats stay unanswered",
                 loss.percent
             )

@@ -23,7 +23,7 @@ pub struct LeaseHandle {
     /// The tenure of each named failover set that this node holds or is preparing to hold. Epochs are local counters.
     pub set_tenures: watch::Receiver<BTreeMap<SetName, Tenure>>,
     /// The status of the VIP groups: claims, faults and foreign masters.
-    pub outlook: watch::Receiver<LeaseStatus>,
+    pub status: watch::Receiver<LeaseStatus>,
     /// Timestamps of the last failover to this node.
     pub takeover: watch::Receiver<Option<Takeover>>,
     pub counters: Arc<Counters>,

@@ -9,6 +9,8 @@ use ipnet::IpNet;
 use lvsmesh_core::kernel_diff::Sysctl;
 use lvsmesh_core::kernel_diff::forwarding::DUMMY;
 use lvsmesh_core::model::{Peers, Vip};
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::vip_engine::{Link, prefix_candidates};
 use lvsmesh_kernel::gateway::gateways;
@@ -19,6 +21,7 @@ use nix::errno::Errno;
 
 use super::advert_socket::AdvertKey;
 use super::kept_prefixes::KeptPrefixes;
+use crate::node::interface_faults::missing_interface;
 
 /// The properties of a network interface that a VIP group depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +30,7 @@ pub(super) struct Interface {
     pub(super) mac: Mac,
     /// The error is a one-line reason why a separate advert interface cannot be used. The group is then served without
     /// adverts, because a pair that is joined by a cable loses that link whenever one machine fails.
-    pub(super) advert_link: Result<AdvertLink, String>,
+    pub(super) advert_link: Result<AdvertLink, NodeFault>,
     /// Whether the interface forwards IPv6 (the NDP router flag). Always false for a group without IPv6 addresses.
     pub(super) is_router: bool,
     /// The configured arbiters, or else the interface's gateways. Their replies show that this node reaches the
@@ -85,14 +88,21 @@ impl AdvertLink {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ResolveError {
     #[error("{0}")]
-    Unusable(String),
+    Unusable(NodeFault),
     /// The lookup itself failed, for example without free file descriptors. Open sockets still work.
     #[error("{0}")]
-    LookupFailed(String),
+    LookupFailed(NodeFault),
 }
 
-impl From<String> for ResolveError {
-    fn from(fault: String) -> Self {
+impl ResolveError {
+    pub(super) fn into_fault(self) -> NodeFault {
+        let (Self::Unusable(fault) | Self::LookupFailed(fault)) = self;
+        fault
+    }
+}
+
+impl From<NodeFault> for ResolveError {
+    fn from(fault: NodeFault) -> Self {
         Self::Unusable(fault)
     }
 }
@@ -137,10 +147,12 @@ impl Lookup {
     fn interface(&self, group: &str, name: &str) -> Result<&interface::Interface, ResolveError> {
         self.found.as_ref().map_err(|error| {
             if error.raw_os_error() == Some(Errno::ENODEV as i32) {
-                let fault = format!("vips/{group}: this machine has no interface {name}");
-                ResolveError::Unusable(fault)
+                ResolveError::Unusable(missing_interface(group, name))
             } else {
-                let fault = format!("vips/{group}: cannot list the addresses of {name}: {error}");
+                let fault = node_fault!(
+                    AddressLookupFailed(group, name, error),
+                    "vips/{group}: cannot list the addresses of {name}: {error}"
+                );
                 ResolveError::LookupFailed(fault)
             }
         })
@@ -158,7 +170,8 @@ impl MachineAddresses {
             Err(error) => Err(error.to_string()),
         });
         listed.as_deref().map_err(|error| {
-            ResolveError::LookupFailed(format!(
+            ResolveError::LookupFailed(node_fault!(
+                AddressLookupFailed(group, error),
                 "vips/{group}: cannot list this machine's addresses: {error}"
             ))
         })
@@ -213,7 +226,10 @@ fn resolve_advert_link(
         (true, false) => "IPv6",
     };
     let source = source.ok_or_else(|| {
-        format!("vips/{group}: interface {name} has no {kind} address of its own")
+        node_fault!(
+            NoSourceAddress(group, name, kind),
+            "vips/{group}: interface {name} has no {kind} address of its own"
+        )
     })?;
     Ok(AdvertLink { index: found.index, is_ethernet: found.mac.is_some(), source, own_address })
 }
@@ -227,8 +243,9 @@ fn resolve_interface(
 ) -> Result<Interface, ResolveError> {
     let (group, name) = (&vip.name, vip.interface.as_str());
     let found = lookup.interface(group, name)?;
-    let mac =
-        found.mac.ok_or_else(|| format!("vips/{group}: interface {name} has no MAC address"))?;
+    let mac = found.mac.ok_or_else(|| {
+        node_fault!(NoMacAddress(group, name), "vips/{group}: interface {name} has no MAC address")
+    })?;
     let advert_link = match resolve_advert_link(vip, all_vips, advert_lookup, machine) {
         Err(ResolveError::Unusable(fault)) if vip.separate_advert_interface().is_some() => {
             Err(fault)

@@ -8,9 +8,10 @@ use lvsmesh_core::vip_engine::Packet;
 use lvsmesh_core::vrrp::trial_observer::InterfaceState;
 
 use super::advert_socket::{AdvertKey, AdvertSocket, AdvertSocketSpec};
-use super::interface::{Interface, resolve_interfaces};
+use super::interface::{Interface, ResolveError, resolve_interfaces};
 use super::segment::{Segment, SegmentKey, SegmentSpec, segment_key};
 use super::thread::interface_poller::local_addresses;
+use crate::node::interface_faults::unusable_interface;
 
 /// Maximum number of batches that one call reads from a socket, so that a flood cannot occupy the caller.
 const MAX_BATCHES: usize = 16;
@@ -65,7 +66,7 @@ impl ListeningSockets {
         let local = local_addresses(&vips);
         let mut states = Vec::new();
         for (vip, resolved) in vips.iter().zip(resolved) {
-            let opened = resolved.map_err(|error| error.to_string()).and_then(|interface| {
+            let opened = resolved.map_err(ResolveError::into_fault).and_then(|interface| {
                 let link = interface.advert_link.clone()?;
                 let segment_error =
                     open_errors.get(&segment_key(vip, &interface)).map(|it| (&*vip.interface, it));
@@ -73,9 +74,7 @@ impl ListeningSockets {
                     .get(&(link.index, link.source))
                     .map(|it| (vip.advert_interface(), it));
                 match segment_error.or(advert_error) {
-                    Some((name, error)) => {
-                        Err(format!("vips/{}: {name} cannot be used: {error}", vip.name))
-                    }
+                    Some((name, error)) => Err(unusable_interface(&vip.name, name, error)),
                     None => Ok(interface),
                 }
             });

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_core::lease::{GateRequest, Input, Message, Profile, RaftView, Standing};
 use lvsmesh_core::model::{Coexist, Garp, NodeId, Peers, Vip};
+use lvsmesh_core::node_fault::sentences;
 use lvsmesh_core::packet::arp::{BROADCAST, Operation, Packet, gratuitous};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
@@ -375,10 +376,10 @@ fn holder_yields_to_a_higher_priority_foreign_master_until_it_stops() {
     neighbour.commands.send(NeighbourCommand::SendAdvert(250)).unwrap();
     wait_until("the VIP goes", || !vip_is_on_interface());
     wait_until("an operator is told", || {
-        holder.handle.outlook.borrow().foreign.iter().any(|foreign| foreign.yielding)
+        holder.handle.status.borrow().groups["web"].foreign.as_ref().is_some_and(|it| it.yielding)
     });
     assert_eq!(*holder.handle.tenure.borrow(), Tenure::Holding { epoch: 1 }, "the lease stays");
-    assert!(holder.handle.outlook.borrow().attached.is_empty());
+    assert!(holder.handle.status.borrow().attached.is_empty());
     neighbour.assert_silence();
 
     neighbour.commands.send(NeighbourCommand::SendAdvert(0)).unwrap();
@@ -456,7 +457,11 @@ fn holder_in_contest_mode_claims_the_vip_only_after_the_foreign_master_stops() {
     holder.handle.inputs.send_command(LeaseCommand::Vips(vec![group.clone()]));
     neighbour.commands.send(NeighbourCommand::RepeatAdverts(Some(100))).unwrap();
     wait_until("it is heard", || {
-        holder.handle.outlook.borrow().foreign.iter().any(|foreign| foreign.priority == 100)
+        holder
+            .handle
+            .status
+            .borrow()
+            .has_group_where(|it| it.foreign.as_ref().is_some_and(|it| it.priority == 100))
     });
     holder.elect_with_group(group);
     neighbour.wait_for(Observed::Question);
@@ -481,16 +486,16 @@ fn unicast_group_warns_of_missing_recipients_until_a_director_is_added() {
     wait_until("it is said that nobody hears it", || {
         holder
             .handle
-            .outlook
+            .status
             .borrow()
             .faults
             .iter()
-            .any(|fault| fault.contains("have no recipient"))
+            .any(|fault| fault.sentence.contains("have no recipient"))
     });
     while neighbour.observed_packets.try_recv().is_ok() {}
     holder.handle.inputs.send_command(LeaseCommand::Directors(vec![[ip(3)].into()]));
     neighbour.wait_for(Observed::Advert { priority: 200 });
-    assert_eq!(holder.handle.outlook.borrow().faults, Vec::<String>::new());
+    assert_eq!(holder.handle.status.borrow().faults, []);
     holder.stop();
     neighbour.wait_for(Observed::Advert { priority: 0 });
 }
@@ -501,7 +506,9 @@ fn new_holder_does_not_preempt_a_foreign_master_of_lower_priority() {
     let holder = Holder::start();
     holder.handle.inputs.send_command(LeaseCommand::Vips(vec![reference_vip()]));
     neighbour.commands.send(NeighbourCommand::RepeatAdverts(Some(1))).unwrap();
-    wait_until("it is heard", || !holder.handle.outlook.borrow().foreign.is_empty());
+    wait_until("it is heard", || {
+        holder.handle.status.borrow().has_group_where(|it| it.foreign.is_some())
+    });
     holder.elect();
     neighbour.assert_silence();
     assert!(!vip_is_on_interface());
@@ -542,14 +549,15 @@ fn missing_interface_is_reported_and_used_once_it_appears() {
     let inputs = &holder.handle.inputs;
     inputs.send_command(LeaseCommand::Vips(vec![reference_vip()]));
     wait_until("it is named", || {
-        holder.handle.outlook.borrow().faults == ["vips/web: this machine has no interface eth0"]
+        sentences(&holder.handle.status.borrow().faults)
+            == ["vips/web: this machine has no interface eth0"]
     });
     ip_command("link add eth0 type veth peer name peer0");
     ip_command("addr add 192.168.3.101/24 dev eth0");
     ip_command("link set peer0 up");
     ip_command("link set eth0 up");
     inputs.send_command(LeaseCommand::Refresh);
-    wait_until("it is used", || holder.handle.outlook.borrow().faults.is_empty());
+    wait_until("it is used", || holder.handle.status.borrow().faults.is_empty());
     holder.elect();
     wait_until("the VIP comes", vip_is_on_interface);
     holder.stop();

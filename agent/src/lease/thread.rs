@@ -87,7 +87,7 @@ pub(super) fn spawn_with_sink(
         favoured: realtime_handle.clone(),
         tenure: tenure_rx,
         set_tenures: thread.named_sets.tenures_tx.subscribe(),
-        outlook: status_rx,
+        status: status_rx,
         takeover: thread.outputs.takeover_tx.subscribe(),
         counters: Arc::clone(&thread.outputs.counters),
     };

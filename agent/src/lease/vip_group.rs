@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use lvsmesh_core::model::Vip;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::vip_engine::{GroupEffect, GroupId};
 use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 
@@ -28,7 +29,7 @@ pub(super) struct VipGroup {
     pub(super) id: GroupId,
     pub(super) vip: Vip,
     /// The group's interface, or a one-line reason why it cannot be used on this node.
-    pub(super) interface: Result<Interface, String>,
+    pub(super) interface: Result<Interface, NodeFault>,
     /// A copy of the engine's state, which a removed group's priority-0 advert still needs.
     may_multicast: bool,
     /// The addresses that this agent has added, and not yet removed, by interface index.
@@ -56,7 +57,7 @@ enum Operation {
 struct Withheld;
 
 impl VipGroup {
-    pub(super) fn new(id: GroupId, vip: Vip, interface: Result<Interface, String>) -> Self {
+    pub(super) fn new(id: GroupId, vip: Vip, interface: Result<Interface, NodeFault>) -> Self {
         Self {
             id,
             vip,
@@ -75,7 +76,7 @@ impl VipGroup {
     pub(super) fn reconfigure(
         &mut self,
         vip: Vip,
-        interface: Result<Interface, String>,
+        interface: Result<Interface, NodeFault>,
         context: &mut GroupContext<'_>,
     ) {
         if (vip.advert_interface(), vip.vrrp.vrid)

@@ -30,6 +30,9 @@ use lvsmesh_core::kernel_target::{
     HandedOverServices, Holdings, node_needs_table, paused_sync_warning, undeclared_address_faults,
 };
 use lvsmesh_core::model::{Member, NodeId, Vip, text};
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::FaultKind;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::routed_vips::{self, GroupTable};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::{Kernel, Scope, ipvs_missing};
@@ -38,9 +41,10 @@ use self::found_services::FoundServices;
 pub(crate) use self::hashing::ReorderRequest;
 use super::execute::{DEFAULT_REMEDY, Failure, describe_error, execute_ops};
 use super::interface_monitor::Links;
-use super::report::{KERNEL_NOT_READ_YET, NodeReport, truncate_lines};
+use super::report::{NodeReport, kernel_errors, kernel_not_read, truncate_lines};
 use super::table_cache::{ReadDepth, TableCache};
 use crate::crash_guard::Guard;
+use crate::node::interface_faults::missing_interface;
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::node::sysctl_pause::SysctlPause;
 use crate::raft::Applied;
@@ -233,7 +237,7 @@ impl<K: Kernel> RoundRunner<K> {
             let reason =
                 "this node is not a fleet member according to its own copy of the replicated state";
             self.report.converged = false;
-            self.report.ineligible = Some(reason.to_owned());
+            self.report.ineligible = Some(node_fault!(NotMember, "{reason}"));
             self.report.real_server_fault = Some(reason.to_owned());
             self.report.items.clear();
             return false;
@@ -269,7 +273,7 @@ impl<K: Kernel> RoundRunner<K> {
                     fault.clone(),
                     DEFAULT_REMEDY,
                 ));
-                self.report.warnings.push(fault);
+                self.report.warnings.push(NodeFault::from_error(FaultKind::KernelError, fault));
                 false
             }
         }
@@ -465,7 +469,7 @@ impl<K: Kernel> RoundRunner<K> {
         self.routed_tables = routed_vips::inspect(&observed, plan, &remaining_diff);
         let no_ipvs = needs_ipvs && observed.table.is_none();
         let report = &mut self.report;
-        report.warnings.extend(truncate_lines(&logged_failures));
+        report.warnings.extend(kernel_errors(&logged_failures));
         report.converged = remaining_diff.ops.is_empty()
             && remaining_diff.withheld.is_empty()
             && (plan.table.is_empty() || !no_ipvs);
@@ -494,15 +498,23 @@ impl<K: Kernel> RoundRunner<K> {
             plan,
             remaining_diff.foreign,
         );
-        report.warnings.extend(remaining_diff.withheld);
-        report.warnings.extend(remaining_diff.warnings);
-        report.missing_ipvs = observed.table.is_none().then(|| describe_error(&ipvs_missing()));
+        for (kind, lines) in [
+            (FaultKind::KernelChangeWithheld, remaining_diff.withheld),
+            (FaultKind::KernelWarning, remaining_diff.warnings),
+        ] {
+            report.warnings.extend(lines.into_iter().map(|line| NodeFault::from_error(kind, line)));
+        }
+        report.missing_ipvs = observed
+            .table
+            .is_none()
+            .then(|| node_fault!(IpvsMissing, "{}", describe_error(&ipvs_missing())));
         let ipvs = report.missing_ipvs.clone().filter(|_| needs_ipvs);
         report.warnings.extend(ipvs.clone());
         report.ineligible = if member.is_director() {
-            ipvs.or_else(|| arp_fault(&observed, &plan.director))
+            let arp = || arp_fault(&observed, &plan.director);
+            ipvs.or_else(|| Some(NodeFault::from_error(FaultKind::ArpNotSuppressed, arp()?)))
         } else {
-            Some("this node is not a director".to_owned())
+            Some(node_fault!(NotDirector, "this node is not a director"))
         };
         let interface_faults = plan
             .vips
@@ -578,16 +590,20 @@ fn services_to_remove(owned: &Owned, plan: &NodePlan) -> BTreeSet<ServiceKey> {
 }
 
 /// Returns why the VIP group cannot be claimed on its interface, if there is a reason.
-pub(crate) fn interface_fault(vip: &Vip, links: &Links) -> Option<String> {
+pub(crate) fn interface_fault(vip: &Vip, links: &Links) -> Option<NodeFault> {
     let (name, interface) = (&vip.name, &vip.interface);
     match links.get(interface) {
         // Every machine has `lo`, so the first listing is still to come.
-        None if links.is_empty() => Some(KERNEL_NOT_READ_YET.to_owned()),
-        None => Some(format!("vips/{name}: this machine has no interface {interface}")),
-        Some(link) if !link.up => Some(format!("vips/{name}: interface {interface} is down")),
-        Some(link) if !link.usable() => {
-            Some(format!("vips/{name}: interface {interface} has no carrier"))
-        }
+        None if links.is_empty() => Some(kernel_not_read()),
+        None => Some(missing_interface(name, interface)),
+        Some(link) if !link.up => Some(node_fault!(
+            InterfaceDown(name, interface),
+            "vips/{name}: interface {interface} is down"
+        )),
+        Some(link) if !link.usable() => Some(node_fault!(
+            NoCarrier(name, interface),
+            "vips/{name}: interface {interface} has no carrier"
+        )),
         Some(_) => None,
     }
 }

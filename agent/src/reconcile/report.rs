@@ -10,6 +10,10 @@ use lvsmesh_core::kernel_diff::hash_schedulers::digest;
 use lvsmesh_core::kernel_diff::{Extent, NodePlan, Observed, ServiceKey, address_faults};
 use lvsmesh_core::kernel_target::found_services::Preview;
 use lvsmesh_core::model::{Document, NodeId, SetName};
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::FaultId;
+use lvsmesh_core::node_fault::FaultKind;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::routed_vips::GroupTable;
 use lvsmesh_core::state::{ReadinessReports, State};
 
@@ -19,8 +23,10 @@ const MAX_LISTED_LINES: usize = 16;
 /// Time in which all directors apply a change to their hash tables.
 const HASH_SETTLING_TIME: Duration = Duration::from_secs(5);
 
-/// Why an agent that has just started is not ready.
-pub(super) const KERNEL_NOT_READ_YET: &str = "the agent has not read the kernel state yet";
+/// Returns why an agent that has just started is not ready.
+pub(super) fn kernel_not_read() -> NodeFault {
+    node_fault!(KernelNotRead, "the agent has not read the kernel state yet")
+}
 
 /// The state of the routed VIP groups after a round. Unlike the report, it is published even if unchanged, to show that
 /// the reconciler is alive.
@@ -49,17 +55,17 @@ pub struct NodeReport {
     /// see [`lvsmesh_core::command::Readiness::items`].
     pub items: BTreeMap<u64, Option<String>>,
     /// One-line reason why this node cannot become the holder of the default failover set, or `None` if it can.
-    pub ineligible: Option<String>,
+    pub ineligible: Option<NodeFault>,
     /// The failover sets that mandatory tracking excludes this node from, each with the reason. Empty if `ineligible`
     /// applies to all sets. Read it through `ineligible_for`.
-    pub(crate) excluded_sets: BTreeMap<SetName, String>,
+    pub(crate) excluded_sets: BTreeMap<SetName, NodeFault>,
     /// The failover sets of which this node can claim no group, each with the reason. Empty without named sets.
-    pub(crate) unclaimable_sets: BTreeMap<SetName, String>,
+    pub(crate) unclaimable_sets: BTreeMap<SetName, NodeFault>,
     /// VIP groups that this node cannot claim, each with the reason. The node is ineligible only if it can claim no
     /// group.
-    pub unclaimable: BTreeMap<String, String>,
+    pub unclaimable: BTreeMap<String, NodeFault>,
     /// VIP groups for which the kernel rejects some but not all addresses, each with the reason.
-    pub incomplete: BTreeMap<String, String>,
+    pub incomplete: BTreeMap<String, NodeFault>,
     /// Services that the kernel rejects, or for which it rejects every real server or the source NAT rules.
     pub refused: BTreeSet<ServiceKey>,
     /// IPVS services that lvsmesh does not own.
@@ -67,7 +73,7 @@ pub struct NodeReport {
     /// The services on the document's VIPs that are on trial or left to another VRRP daemon, sorted by key.
     pub(crate) found: Vec<Preview>,
     /// Describes the kernel's lack of IPVS, even if no service needs it yet.
-    pub(crate) missing_ipvs: Option<String>,
+    pub(crate) missing_ipvs: Option<NodeFault>,
     /// The VIPs that are on their interface on this machine, or for which the agent answers ARP/NDP. Sorted.
     pub vips_attached: Vec<IpAddr>,
     /// A digest of the scheduling inputs of each owned service with a hash scheduler. Directors with equal digests pick
@@ -76,9 +82,9 @@ pub struct NodeReport {
     /// When each digest in `hashed` last changed.
     pub(crate) hashed_at: BTreeMap<ServiceKey, Instant>,
     /// Operator warnings that no other field covers, one line each.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<NodeFault>,
     /// Problems that make clients fail although the kernel matches the plan, one line each with the remedy.
-    pub faults: Vec<String>,
+    pub faults: Vec<NodeFault>,
     /// Kernel errors and withheld changes, as findings for `doctor`.
     pub obstacles: Vec<Finding>,
     /// Number of kernel operations since the agent started, excluding those of the lease thread.
@@ -94,15 +100,14 @@ pub struct NodeReport {
 impl Default for NodeReport {
     /// Returns the report before the first round, when nothing is known to be in place.
     fn default() -> Self {
-        let reason = KERNEL_NOT_READ_YET;
         Self {
             revision: 0,
             readiness: ReadinessReports::default(),
             converged: false,
             digest: 0,
-            real_server_fault: Some(reason.to_owned()),
+            real_server_fault: Some(kernel_not_read().sentence),
             items: BTreeMap::new(),
-            ineligible: Some(reason.to_owned()),
+            ineligible: Some(kernel_not_read()),
             excluded_sets: BTreeMap::new(),
             unclaimable_sets: BTreeMap::new(),
             unclaimable: BTreeMap::new(),
@@ -138,13 +143,13 @@ impl NodeReport {
     }
 
     /// Returns why this node cannot become the holder of `set`, or `None` if it can.
-    pub(crate) fn ineligible_for(&self, set: &SetName) -> Option<&str> {
+    pub(crate) fn ineligible_for(&self, set: &SetName) -> Option<&NodeFault> {
         let reason = if self.excluded_sets.is_empty() {
             self.ineligible.as_ref()
         } else {
             self.excluded_sets.get(set)
         };
-        reason.or(self.unclaimable_sets.get(set)).map(String::as_str)
+        reason.or(self.unclaimable_sets.get(set))
     }
 
     /// Like [`Self::ineligible_for`], but also considers the `directors` of the set's groups in `state`.
@@ -153,13 +158,13 @@ impl NodeReport {
         state: &State,
         own_id: NodeId,
         set: &SetName,
-    ) -> Option<String> {
-        let reason = self.ineligible_for(set).or_else(|| {
+    ) -> Option<NodeFault> {
+        self.ineligible_for(set).cloned().or_else(|| {
             let own = state.member(own_id).filter(|own| own.is_director())?;
-            (!state.document().may_hold(set, own))
-                .then_some("it is not in the `directors` of the VIP groups")
-        });
-        reason.map(str::to_owned)
+            (!state.document().may_hold(set, own)).then(|| {
+                node_fault!(NotInDirectors, "it is not in the `directors` of the VIP groups")
+            })
+        })
     }
 
     /// Records the failover sets whose groups are all unclaimable. `document` must be the one that the round applied.
@@ -169,10 +174,10 @@ impl NodeReport {
             return;
         }
         for set in document.failover_sets() {
-            let reasons: Option<Vec<&String>> =
+            let reasons: Option<Vec<&NodeFault>> =
                 document.groups_in(set).map(|vip| self.unclaimable.get(&vip.name)).collect();
             if let Some(reasons) = reasons {
-                self.unclaimable_sets.insert(set.clone(), truncate_lines(reasons).join("; "));
+                self.unclaimable_sets.insert(set.clone(), no_group_claimable(&reasons));
             }
         }
     }
@@ -195,21 +200,24 @@ impl NodeReport {
             } else {
                 &mut self.incomplete
             };
-            groups.insert(vip.name.clone(), format!("vips/{}: {first}", vip.name));
+            groups.insert(
+                vip.name.clone(),
+                node_fault!(AddressRejected(vip.name, first), "vips/{}: {first}", vip.name),
+            );
         }
     }
 
     /// Adds VIP groups that cannot be claimed, and marks the node ineligible if that covers all `group_count` groups.
     pub(super) fn add_unclaimable_groups(
         &mut self,
-        faults: impl IntoIterator<Item = (String, String)>,
+        faults: impl IntoIterator<Item = (String, NodeFault)>,
         group_count: usize,
     ) {
         for (group, fault) in faults {
             self.unclaimable.entry(group).or_insert(fault);
         }
         if group_count > 0 && self.unclaimable.len() >= group_count && self.ineligible.is_none() {
-            self.ineligible = Some(truncate_lines(self.unclaimable.values()).join("; "));
+            self.ineligible = Some(no_group_claimable(&Vec::from_iter(self.unclaimable.values())));
         }
     }
 
@@ -265,6 +273,22 @@ impl NodeReport {
     }
 }
 
+/// Sums up the faults of all groups of a failover set.
+fn no_group_claimable(faults: &[&NodeFault]) -> NodeFault {
+    if let [only] = faults {
+        return (*only).clone();
+    }
+    let subjects = faults.iter().map(|fault| fault.id.to_string()).collect();
+    let id = FaultId { kind: FaultKind::NoGroupClaimable, subjects };
+    NodeFault { sentence: truncate_lines(faults).join("; "), id }
+}
+
+/// Returns a fault for each of the kernel's `errors`, limited as by [`truncate_lines`].
+pub(super) fn kernel_errors<T: ToString>(errors: impl IntoIterator<Item = T>) -> Vec<NodeFault> {
+    let lines = truncate_lines(errors).into_iter();
+    lines.map(|line| NodeFault::from_error(FaultKind::KernelError, line)).collect()
+}
+
 /// Returns the first [`MAX_LISTED_LINES`] lines and a count of the rest. One cause, such as a missing scheduler, can
 /// fail many services.
 pub(super) fn truncate_lines<T: ToString>(lines: impl IntoIterator<Item = T>) -> Vec<String> {
@@ -305,9 +329,13 @@ mod tests {
         let sets = [SetName::DEFAULT, SetName::new("db")];
         for (group, expected) in [("web", [Some("down"), None]), ("db", [None, Some("down")])] {
             let mut report = NodeReport { ineligible: None, ..NodeReport::default() };
-            report.add_unclaimable_groups([(group.to_owned(), "down".to_owned())], 2);
+            report.add_unclaimable_groups([(group.to_owned(), NodeFault::unclassified("down"))], 2);
             report.update_unclaimable_sets(&document_with_named_set());
-            assert_eq!(sets.each_ref().map(|set| report.ineligible_for(set)), expected);
+            assert_eq!(
+                sets.each_ref()
+                    .map(|set| report.ineligible_for(set).map(|it| it.sentence.as_str())),
+                expected
+            );
         }
     }
 }

@@ -11,6 +11,9 @@ use ipnet::IpNet;
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::kernel_target::Interfaces;
 use lvsmesh_core::model::{AllowedDirectors, NodeId, Vip, VipRoute, VipRule};
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::FaultKind;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::macvlan::{self, Device};
@@ -36,9 +39,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
     /// For each affected VIP group, why its virtual MAC cannot receive traffic on this machine.
-    pub unclaimable: BTreeMap<String, String>,
+    pub unclaimable: BTreeMap<String, NodeFault>,
     /// Routes and rules that the kernel rejected.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<NodeFault>,
 }
 
 /// The inputs and outputs of the task that maintains VIP groups' routes, rules and devices.
@@ -51,7 +54,7 @@ pub struct Routing {
     /// The latest replicated state, as applied from the Raft log.
     pub applied: watch::Receiver<Applied>,
     /// The lease status, which lists the claimed VIP groups.
-    pub outlook: watch::Receiver<LeaseStatus>,
+    pub lease_status: watch::Receiver<LeaseStatus>,
     pub links: watch::Receiver<Links>,
     /// The guard process, which removes the routes, rules and devices if the agent dies.
     pub guard: Option<Guard>,
@@ -85,19 +88,19 @@ impl Routing {
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => break,
-                Ok(()) = self.outlook.changed() => {}
+                Ok(()) = self.lease_status.changed() => {}
                 Ok(()) = self.applied.changed() => {}
                 // Also notified if another program has removed a route or rule.
                 Ok(()) = self.links.changed() => must_verify = true,
                 () = sleep_until(next_verify_at) => must_verify = true,
             }
             // The kernel removes a route with its source address, and refuses it without that address.
-            let attached = self.outlook.borrow().attached.clone();
+            let attached = self.lease_status.borrow().attached.clone();
             must_verify |= !attached.is_subset(&previously_attached);
-            must_verify |= !self.outlook.borrow().relabelled.is_empty();
+            must_verify |= !self.lease_status.borrow().relabelled.is_empty();
             previously_attached = attached;
             let claimed: BTreeSet<String> =
-                self.outlook.borrow().claimed_groups().cloned().collect();
+                self.lease_status.borrow().claimed_groups().cloned().collect();
             let groups = self.desired_groups(&claimed);
             let has_groups_changed = groups != desired;
             let publish_progress = || {
@@ -123,13 +126,19 @@ impl Routing {
                 Instant::now() + interval.min(device_age.max(FIRST_DEVICE_CHECK_DELAY));
             self.faults.send_if_modified(|current| {
                 for fault in faults.warnings.iter().filter(|it| !current.warnings.contains(it)) {
-                    tracing::warn!(fault, "the kernel refused a route or rule of a VIP group");
+                    tracing::warn!(
+                        fault = fault.sentence,
+                        "the kernel refused a route or rule of a VIP group"
+                    );
                 }
                 std::mem::replace(current, faults.clone()) != faults
             });
         }
         for fault in self.sync_devices_and_routes(&[], &mut installed).await.warnings {
-            tracing::error!(fault, "cannot remove a route, rule or device of a VIP group");
+            tracing::error!(
+                fault = fault.sentence,
+                "cannot remove a route, rule or device of a VIP group"
+            );
         }
         installed_groups.send_replace(BTreeSet::new());
     }
@@ -176,7 +185,7 @@ impl Routing {
             sync_routes(&kernel, groups, installed, &mut faults).await.and(devices)
         };
         if let Err(error) = outcome.await {
-            faults.warnings.push(chain(&error));
+            faults.warnings.push(NodeFault::from_error(FaultKind::KernelError, chain(&error)));
         }
         faults
     }
@@ -206,16 +215,19 @@ async fn sync_devices(
                 installed.device_created_at = Some(Instant::now());
             }
         } else if let Err(error) = device.configure() {
-            faults.warnings.push(format!("vips/{}: {}", vip.name, chain(&error)));
+            faults.warnings.push(virtual_mac_fault(vip, &error));
         }
         created.extend(outcome.is_ok().then_some(device));
         if outcome.is_ok() && link.is_some_and(|link| link.up) != *claimed {
             outcome = device.set_link_state(kernel, *claimed).await;
         }
         let Err(error) = outcome else { continue };
-        let fault = format!("vips/{}: {}", vip.name, chain(&error));
+        let fault = virtual_mac_fault(vip, &error);
         if error.errno() == Some(Errno::EADDRINUSE) {
-            faults.warnings.push(format!("{fault}; this virtual MAC is already in use: stop the keepalived instance that owns it"));
+            faults.warnings.push(node_fault!(
+                VirtualMacInUse(vip.name),
+                "{fault}; this virtual MAC is already in use: stop the keepalived instance that owns it"
+            ));
         } else {
             faults.unclaimable.insert(vip.name.clone(), fault);
         }
@@ -223,6 +235,11 @@ async fn sync_devices(
     macvlan::remove_others(kernel, &desired).await?;
     installed.devices = Some(created);
     Ok(())
+}
+
+fn virtual_mac_fault(vip: &Vip, error: &KernelError) -> NodeFault {
+    let error = chain(error);
+    node_fault!(VirtualMacFailed(vip.name, error), "vips/{}: {error}", vip.name)
 }
 
 /// Returns the addresses on a group's interface for whose subnets the kernel adds a route itself.
@@ -257,6 +274,6 @@ async fn sync_routes(
     installed.routes_and_rules = None;
     let refused = routing::sync(kernel, &routes, &rules).await?;
     installed.routes_and_rules = desired.filter(|_| refused.is_empty());
-    faults.warnings.extend(super::report::truncate_lines(&refused));
+    faults.warnings.extend(super::report::kernel_errors(&refused));
     Ok(())
 }

@@ -24,7 +24,7 @@ impl Tenures {
         let claimed_groups = if by_set.is_empty() {
             BTreeSet::new()
         } else {
-            lease.outlook.borrow().claimed_groups().cloned().collect()
+            lease.status.borrow().claimed_groups().cloned().collect()
         };
         Self { by_set, claimed_groups }
     }

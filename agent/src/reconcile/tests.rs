@@ -15,6 +15,8 @@ use lvsmesh_core::kernel_diff::{Address, Owned, ServiceKey, ServiceSpec, Sysctl,
 use lvsmesh_core::kernel_target::Holdings;
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::{Attach, Document, NodeId, Protocol, Scheduler, SetName};
+use lvsmesh_core::node_fault::NodeFault;
+use lvsmesh_core::node_fault::sentences;
 use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::fake::{FakeKernel, FakeState};
 use tempfile::TempDir;
@@ -164,13 +166,16 @@ async fn first_round_converges_and_reports_status() {
     assert!(report.converged, "{report:?}");
     assert_eq!((report.revision, report.operations), (1, 4));
     assert_eq!(report.ineligible, None);
-    assert_eq!(report.warnings, [""; 0]);
+    assert_eq!(report.warnings, []);
 
     let mut real_server = Machine::new(WEB_1);
     let report = real_server.run_round(Tenure::None).await;
     assert!(report.converged, "{report:?}");
     assert_eq!(report.real_server_fault, None);
-    assert_eq!(report.ineligible.as_deref(), Some("this node is not a director"));
+    assert_eq!(
+        report.ineligible.as_ref().map(|it| it.sentence.as_str()),
+        Some("this node is not a director")
+    );
     let config =
         lvsmesh_core::kernel_target::plan_node(&real_server.fleet.state, WEB_1, false).real_server;
     assert_eq!(report.digest, config.digest());
@@ -273,8 +278,9 @@ async fn rejected_service_does_not_block_other_services() {
     machine.kernel.fail(2, Errno::ENOENT);
     let report = machine.run_round(Tenure::None).await;
     assert!(!report.converged);
-    let warning = report.warnings.iter().find(|line| line.contains("192.168.3.100:80")).unwrap();
-    assert!(warning.contains("add service"), "{warning}");
+    let warning =
+        report.warnings.iter().find(|line| line.sentence.contains("192.168.3.100:80")).unwrap();
+    assert!(warning.sentence.contains("add service"), "{warning}");
     assert_eq!(report.refused.len(), 1, "the verdict knows");
     let table = machine.kernel.state().table.clone().unwrap();
     assert_eq!(table.len(), 1, "the other service is there");
@@ -283,7 +289,7 @@ async fn rejected_service_does_not_block_other_services() {
     let report = machine.run_round(Tenure::None).await;
     assert!(report.converged, "the next round tries again");
     assert_eq!(report.drift_repaired, 0, "and does not call that drift");
-    assert_eq!(report.warnings, [""; 0]);
+    assert_eq!(report.warnings, []);
 }
 
 #[tokio::test]
@@ -308,7 +314,7 @@ async fn ownership_is_persisted_before_first_operation() {
     let report = machine.run_round(HOLDING).await;
     assert!(!report.converged);
     assert_eq!(machine.take_executed_actions(), [""; 0], "nothing is touched that is not recorded");
-    assert!(report.warnings[0].contains("owned.json"), "{:?}", report.warnings);
+    assert!(report.warnings[0].sentence.contains("owned.json"), "{:?}", report.warnings);
 
     std::fs::create_dir(&missing_dir).unwrap();
     // Operations fail from here on, which shows that the record was written before them.
@@ -327,7 +333,7 @@ async fn director_is_ineligible_with_modprobe_hint_when_ipvs_is_missing() {
     let report = director.run_round(Tenure::None).await;
     assert!(!report.converged);
     let reason = report.ineligible.unwrap();
-    assert!(reason.contains("IPVS") && reason.contains("modprobe"), "{reason}");
+    assert!(reason.sentence.contains("IPVS") && reason.sentence.contains("modprobe"), "{reason}");
 
     let mut vips_only = reference_document();
     vips_only.services.clear();
@@ -353,7 +359,7 @@ async fn director_is_ineligible_when_vip_interface_is_missing_or_has_no_carrier(
         .run_round(&applied, &Holdings::default(), &current_links, ReadDepth::PartialTable)
         .await;
     assert_eq!(
-        machine.runner.report().ineligible.as_deref(),
+        machine.runner.report().ineligible.as_ref().map(|it| it.sentence.as_str()),
         Some("vips/web: interface eth0 has no carrier")
     );
     let renamed = [("eth1".to_owned(), current_links["eth0"].clone())].into();
@@ -365,7 +371,10 @@ async fn director_is_ineligible_when_vip_interface_is_missing_or_has_no_carrier(
             .runner
             .run_round(&applied, &Holdings::default(), &links, ReadDepth::PartialTable)
             .await;
-        assert_eq!(machine.runner.report().ineligible.as_deref(), Some(reason));
+        assert_eq!(
+            machine.runner.report().ineligible.as_ref().map(|it| it.sentence.as_str()),
+            Some(reason)
+        );
     }
 }
 
@@ -500,7 +509,7 @@ impl LoopFixture {
                 inputs,
                 tenure: tenure_rx,
                 set_tenures: set_tenures_rx,
-                outlook: lease_status_rx,
+                status: lease_status_rx,
                 counters: Arc::default(),
                 favoured: RealTimeHandle::default(),
             },
@@ -650,7 +659,7 @@ async fn responder_mode_director_is_eligible_once_vips_are_on_lo() {
     fixture.kernel.state().sysctls.remove(&name);
     fixture.wait_for_report("it may no longer hold", |report| report.ineligible.is_some()).await;
     let reason = fixture.report.borrow().ineligible.clone().unwrap();
-    assert_eq!(reason, "net/ipv4/conf/all/arp_ignore cannot be read");
+    assert_eq!(reason.sentence, "net/ipv4/conf/all/arp_ignore cannot be read");
 }
 
 #[tokio::test]
@@ -658,7 +667,8 @@ async fn new_address_makes_the_lease_thread_retry_a_group_that_it_cannot_claim()
     let mut fixture = LoopFixture::start(LVS_1);
     fixture.wait_for_report("the first round", |report| report.converged).await;
     fixture.lease_status.send_modify(|status| {
-        status.unclaimable.insert("web".into(), "interface eth0 has no IPv4 address".into());
+        status.groups.entry("web".into()).or_default().unclaimable =
+            Some(NodeFault::unclassified("interface eth0 has no IPv4 address"));
     });
     let address_added = Event::Address { interface: "eth0".into(), address: ip(101) };
     fixture.kernel_events.send(address_added).await.unwrap();
@@ -689,7 +699,11 @@ async fn holder_counts_drift_and_refreshes_vips_when_vip_is_removed_externally()
         }
     };
     timeout(Duration::from_secs(20), events_consumed).await.expect("the news is read");
-    fixture.lease_status.send_modify(|status| status.faults.push("marker".into()));
-    fixture.wait_for_report("a round after it", |report| report.warnings == ["marker"]).await;
+    fixture
+        .lease_status
+        .send_modify(|status| status.faults.push(NodeFault::unclassified("marker")));
+    fixture
+        .wait_for_report("a round after it", |report| sentences(&report.warnings) == ["marker"])
+        .await;
     assert_eq!(fixture.report.borrow().drift_repaired, 1);
 }

@@ -140,7 +140,7 @@ impl RouteController<'_> {
         let tracked = handles.tracked_items.borrow().common();
         let excluded = removed
             .then(|| "it is no longer a fleet member".to_owned())
-            .or_else(|| tracked.ineligible_reason());
+            .or_else(|| Some(tracked.ineligible_reason()?.sentence));
         let is_log_unavailable = freshness.has_lost_leader(now) || fleet.raft.fault().is_some();
         let demotion_reason =
             freshness.stale_reason(now).map(str::to_owned).or_else(|| self.local_fault());
@@ -199,6 +199,7 @@ impl RouteController<'_> {
         tracked
             .fault()
             .or(tracked.score(None).lowered)
+            .map(|fault| fault.sentence)
             .or(log_fault.map(|fault| format!("its Raft log cannot be written: {fault}")))
     }
 

@@ -3,6 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use lvsmesh_core::model::{ConsulAgent, Registry as Kind, Service};
+use lvsmesh_core::node_fault::sentences;
 use lvsmesh_core::service_registration::{Change, Entry, Health};
 
 use super::*;
@@ -117,7 +118,9 @@ async fn publisher_syncs_own_entries_and_keeps_other_fleets_entries() {
     );
     let wait_for_warning = async |expected: &str| {
         for _ in 0..600 {
-            if failures.publish_warnings().concat().contains(expected) != expected.is_empty() {
+            if sentences(&failures.publish_warnings()).concat().contains(expected)
+                != expected.is_empty()
+            {
                 return;
             }
             sleep(Duration::from_millis(100)).await;
@@ -152,7 +155,7 @@ async fn publisher_syncs_own_entries_and_keeps_other_fleets_entries() {
     fleet.apply_document(reference_document());
     state.send_replace(fleet.applied());
     registry.wait_for_entries("services that are deleted", &[WEB_ENTRY, OTHER_FLEET_ENTRY]).await;
-    assert_eq!(failures.publish_warnings(), [""; 0]);
+    assert_eq!(failures.publish_warnings(), []);
     task.abort();
 
     let deregister =

@@ -6,12 +6,12 @@ use lvsmesh_core::doctor::{UnmanagedServers, lost_address_findings, missing_addr
 use lvsmesh_core::model::{AllowedDirectors, Member, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
-use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
 use super::causes::Evidence;
 use super::problems::{Problem, Topic};
 use crate::fleet::reports::member_interfaces::{MemberInterfaces, Misplacement};
+use crate::fleet::reports::member_report::MemberReport;
 use crate::fleet::reports::node_status::successful_responses;
 
 pub(super) fn director_subnets(members: &MemberInterfaces<'_>) -> Vec<v1::DirectorSubnet> {
@@ -56,7 +56,7 @@ pub(super) fn add_lost_address_problems(
     members: &MemberInterfaces<'_>,
 ) {
     let Evidence { raft, responses, status, .. } = evidence;
-    let misses_this_node = |(id, other): (NodeId, &SelfResponse)| {
+    let misses_this_node = |(id, other): (NodeId, &MemberReport)| {
         let is_uncalled = other.links.as_ref().is_some_and(|it| it.uncalled.contains(&raft.id.0));
         is_uncalled || other.raft_leader == id.0
     };

@@ -5,15 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::failover::director_ranking::Fitness;
 use lvsmesh_core::failover::{Outage, policy};
 use lvsmesh_core::fleet::membership::MAX_VOTING_DIRECTORS;
 use lvsmesh_core::health::service_health::Facts;
 use lvsmesh_core::model::{AllowedDirectors, NodeId, SetName};
+use lvsmesh_core::node_fault::{FaultKind, NodeFault};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
-use lvsmesh_proto::internal::status::{DirectorState, Severity, TrackResult};
-use lvsmesh_proto::internal::v1::SelfResponse;
+use lvsmesh_proto::internal::status::{CauseKind, DirectorState, Severity, TrackResult};
 use lvsmesh_proto::v1;
 
 use super::expired_certificates::has_expired_certificate;
@@ -21,7 +20,9 @@ use super::lost_quorum::recovery_step;
 use super::problems::{Problem, Topic};
 use super::sole_voter::waiting_directors_warning;
 use super::summary::join_names;
-use crate::fleet::reports::node_status::{NodeError, NodeResponses, holds_set, set_ineligibility};
+use crate::fleet::reports::member_report::MemberReport;
+use crate::fleet::reports::member_report::previous_release::is_same_fault;
+use crate::fleet::reports::node_status::{NodeError, NodeResponses};
 use crate::fleet::sets::set_holders::GroupReports;
 use crate::raft::RaftStatus;
 use crate::transport::peer_error::PeerErrorKind;
@@ -39,6 +40,8 @@ pub(super) struct Evidence<'a> {
     pub(super) has_named_sets: bool,
     pub(super) facts: &'a Facts,
     pub(super) status: &'a v1::StatusResponse,
+    /// The node whose disk was probably restored, which it cannot report itself.
+    pub(super) restored_disk: Option<&'a (NodeId, NodeFault)>,
     /// Whether traffic does not pass between two reachable voters.
     pub(super) has_broken_link: bool,
 }
@@ -56,8 +59,8 @@ enum Root {
     BrokenLinks,
     /// A director is drained.
     Drained(String),
-    /// Any other fault that one node reports, or that several directors report alike.
-    Fault { nodes: Vec<String>, reason: String },
+    /// Any other fault of one node, or of several directors, as the first of them reports it.
+    Fault { nodes: Vec<String>, fault: NodeFault },
     /// A problem that stands alone.
     Line(String),
 }
@@ -98,13 +101,14 @@ impl Evidence<'_> {
 
     /// Whether `root` is a fault of the answering node's own interface, which may be why it reaches no other node.
     fn is_own_dead_link(&self, root: &Root) -> bool {
-        let (own, Root::Fault { reason, .. }) = (&self.status.answered_by, root) else {
+        let (own, Root::Fault { fault, .. }) = (&self.status.answered_by, root) else {
             return false;
         };
         self.status.nodes.len() > 1
             && self.status.nodes.iter().all(|node| node.reachable == (node.name == *own))
             && self.response(own).is_some_and(|it| {
-                it.ineligible_reason == *reason && !Fitness::from(it).unclaimable.is_empty()
+                it.ineligibility(&SetName::DEFAULT).is_some_and(|own| is_same_fault(&own, fault))
+                    && !it.can_claim_all_groups()
             })
     }
 
@@ -140,6 +144,7 @@ impl Evidence<'_> {
         match &problem.topic {
             Topic::Other
             | Topic::Advice
+            | Topic::RealServers
             | Topic::LostAddress { .. }
             | Topic::OtherRouter { .. } => None,
             Topic::Unreachable(node) | Topic::SignOfLife(node) => {
@@ -184,24 +189,23 @@ impl Evidence<'_> {
                 Some((self.lost_majority()?, Some(effect)))
             }
             Topic::AlsoOn { group, set, node } => {
-                self.response(node).filter(|response| holds_set(response, set))?;
+                self.response(node).filter(|response| response.holds(set))?;
                 let effect = format!("two machines may answer for VIP group {group}");
                 Some((self.several_holders()?, Some(effect)))
             }
             Topic::SinglePoint { set, nodes, outage } => {
                 self.attribute_single_point(set, nodes, outage)
             }
-            Topic::Reported { node, reason } => {
-                let is_uncommitted =
-                    self.response(node).is_some_and(|it| it.uncommitted_warning == *reason);
+            Topic::Reported { node, fault } => {
+                let is_uncommitted = fault.id.kind == FaultKind::Uncommitted;
                 Some(match self.lost_majority().filter(|_| is_uncommitted) {
                     // Health checks, drains and overrides affect only services.
                     Some(root) => (root, whole_line().filter(|_| !self.status.services.is_empty())),
-                    None => (self.fault(node, reason), None),
+                    None => (self.fault(node, fault), None),
                 })
             }
-            Topic::Fault { node, reason, effect } => {
-                Some((self.fault(node, reason), Some(effect.clone())))
+            Topic::Fault { node, fault, effect } => {
+                Some((self.fault(node, fault), Some(effect.clone())))
             }
         }
     }
@@ -239,7 +243,7 @@ impl Evidence<'_> {
             effect += &format!(" of failover set {set}");
         }
         let mut standbys =
-            self.directors(set).into_iter().filter(|(_, response)| !holds_set(response, set));
+            self.directors(set).into_iter().filter(|(_, response)| !response.holds(set));
         let root = match outage {
             Outage::NoSuccessor => {
                 let root = self.lost_directors(set).or_else(|| self.ineligible_director(set))?;
@@ -247,11 +251,11 @@ impl Evidence<'_> {
             }
             Outage::NoMajority => self.lost_peers().or_else(|| self.broken_links()),
             Outage::SecondHolder => self.several_holders(),
-            Outage::Unfit(reason) => standbys
-                .find(|(node, _)| node.warnings.contains(reason))
-                .map(|(node, _)| self.fault(&node.name, reason)),
+            Outage::Unfit(fault) => standbys
+                .find(|(_, response)| response.warnings.iter().any(|it| it.id == fault.id))
+                .map(|(node, _)| self.fault(&node.name, fault)),
             Outage::Unserved(group) => standbys.find_map(|(node, response)| {
-                Some(self.fault(&node.name, response.fitness.as_ref()?.unclaimable.get(group)?))
+                Some(self.fault(&node.name, response.unclaimable(group)?))
             }),
             Outage::Electing
             | Outage::Untested(_)
@@ -265,7 +269,7 @@ impl Evidence<'_> {
         self.status.nodes.iter().find(|node| node.name == name)
     }
 
-    fn response(&self, name: &str) -> Option<&SelfResponse> {
+    fn response(&self, name: &str) -> Option<&MemberReport> {
         self.responses.get(&NodeId(self.node(name)?.id))?.as_ref().ok()
     }
 
@@ -276,7 +280,7 @@ impl Evidence<'_> {
     }
 
     /// Returns the reachable directors that may hold `set`.
-    pub(super) fn directors(&self, set: &SetName) -> Vec<(&v1::NodeStatus, &SelfResponse)> {
+    pub(super) fn directors(&self, set: &SetName) -> Vec<(&v1::NodeStatus, &MemberReport)> {
         let directors = self.status.nodes.iter().filter(|node| self.may_hold(node, set));
         directors.filter_map(|node| Some((node, self.response(&node.name)?))).collect()
     }
@@ -333,39 +337,40 @@ impl Evidence<'_> {
     fn ineligible_director(&self, set: &SetName) -> Option<Root> {
         let mut directors = self.directors(set).into_iter();
         directors.find_map(|(node, response)| {
-            Some(self.fault(&node.name, set_ineligibility(response, set)?))
+            Some(self.fault(&node.name, &response.ineligibility(set)?))
         })
     }
 
-    /// Returns the root of the fault that node `name` reports as `reason`. A node's response identifies its faults
-    /// only by their text.
-    fn fault(&self, name: &str, reason: &str) -> Root {
-        let response = self.response(name);
-        let is_reported = |item: &&v1::TrackedItem| {
-            let warning = response.and_then(|it| it.tracked_warnings.get(&item.name));
-            warning.is_some_and(|warning| warning == reason)
-        };
-        if let Some(item) = self.node(name).and_then(|node| node.tracked.iter().find(is_reported)) {
+    /// Returns the faults that the status lists as warnings of a node.
+    pub(super) fn warnings(&self, id: NodeId) -> impl Iterator<Item = &NodeFault> {
+        let reported = self.reports.of_node(id).into_iter().flat_map(|it| &it.warnings);
+        reported.chain(self.restored_disk.filter(|(node, _)| *node == id).map(|(_, fault)| fault))
+    }
+
+    /// Returns the root of a `fault` of node `name`.
+    fn fault(&self, name: &str, fault: &NodeFault) -> Root {
+        let is_failing = |item: &&v1::TrackedItem| fault.tracked_item() == Some(&item.name);
+        if let Some(item) = self.node(name).and_then(|node| node.tracked.iter().find(is_failing)) {
             return Root::TrackedItem { kind: item.kind.clone(), name: item.name.clone() };
         }
-        // A director that can claim no VIP group lists the fault of each in one reason.
-        let combined = response.map(|it| it.ineligible_reason.as_str());
-        let reason = combined.filter(|combined| combined.contains(reason)).unwrap_or(reason);
-        let has_fault = |node: &&v1::NodeStatus| {
-            let combined = self.response(&node.name).map_or("", |it| it.ineligible_reason.as_str());
-            if combined.contains(reason) {
-                combined == reason
-            } else {
-                node.warnings.iter().any(|warning| warning == reason)
+        let ineligibility = |name: &str| self.response(name)?.ineligibility(&SetName::DEFAULT);
+        // A director that can claim no VIP group has one fault that covers those of the groups.
+        let fault =
+            ineligibility(name).filter(|it| it.covers(fault)).unwrap_or_else(|| fault.clone());
+        let same_fault_on = |node: &v1::NodeStatus| match ineligibility(&node.name) {
+            Some(own) if is_same_fault(&own, &fault) => Some(own),
+            Some(own) if own.covers(&fault) => None,
+            Some(_) | None => {
+                self.warnings(NodeId(node.id)).find(|it| is_same_fault(it, &fault)).cloned()
             }
         };
         let directors = self.status.nodes.iter().filter(|node| node.is_director());
-        let mut nodes: Vec<String> =
-            directors.filter(has_fault).map(|it| it.name.clone()).collect();
-        if !nodes.iter().any(|node| node == name) {
-            nodes = vec![name.to_owned()];
+        let (nodes, faults): (Vec<String>, Vec<NodeFault>) =
+            directors.filter_map(|node| Some((node.name.clone(), same_fault_on(node)?))).unzip();
+        match faults.into_iter().next().filter(|_| nodes.iter().any(|node| node == name)) {
+            Some(first) => Root::Fault { nodes, fault: first },
+            None => Root::Fault { nodes: vec![name.to_owned()], fault },
         }
-        Root::Fault { nodes, reason: reason.to_owned() }
     }
 
     /// Builds a cause, except for its weight. `symptoms` is not empty, and sorted by severity.
@@ -378,16 +383,23 @@ impl Evidence<'_> {
             }
             Root::BrokenLinks => describe_broken_links(symptoms),
             Root::Drained(_) => describe_drain(symptoms),
-            Root::Fault { nodes, reason } if symptoms.len() > 1 => v1::Cause {
-                what: format!("{}: {reason}", join_names(nodes)),
+            Root::Fault { nodes, fault } if symptoms.len() > 1 => v1::Cause {
+                what: format!("{}: {fault}", join_names(nodes)),
                 command: match nodes.as_slice() {
                     [node] => format!("lvsctl doctor {node}"),
                     _ => "lvsctl doctor --all".to_owned(),
                 },
                 nodes: nodes.clone(),
-                ..v1::Cause::default()
+                ..cause_of_kind(CauseKind::NodeFault)
             },
-            Root::Fault { .. } | Root::Line(_) => return describe_problem(symptoms[0].0),
+            Root::Fault { .. } => return describe_problem(CauseKind::NodeFault, symptoms[0].0),
+            Root::Line(_) => {
+                let (problem, _) = symptoms[0];
+                let is_about_servers =
+                    matches!(problem.topic, Topic::RealServer { .. } | Topic::RealServers);
+                let kind = if is_about_servers { CauseKind::RealServers } else { CauseKind::Other };
+                return describe_problem(kind, problem);
+            }
         };
         let mut listed: BTreeSet<&String> = cause.consequences.iter().collect();
         let consequences = symptoms.iter().filter_map(|(_, consequence)| consequence.as_ref());
@@ -488,7 +500,7 @@ impl Evidence<'_> {
                 ),
                 command: format!("lvsctl status  # on {name}"),
                 nodes: names.to_vec(),
-                ..v1::Cause::default()
+                ..cause_of_kind(CauseKind::Split)
             };
         }
         let list = join_names(names);
@@ -512,7 +524,7 @@ impl Evidence<'_> {
             next_step: identity_step.or(restart_step).unwrap_or(wait_step),
             command: format!("lvsctl doctor --local  # on {list}"),
             nodes: names.to_vec(),
-            ..v1::Cause::default()
+            ..cause_of_kind(CauseKind::Unreachable)
         }
     }
 
@@ -524,7 +536,7 @@ impl Evidence<'_> {
                 .to_owned(),
             command: "lvsctl doctor --all".to_owned(),
             nodes,
-            ..v1::Cause::default()
+            ..cause_of_kind(CauseKind::SeveralHolders)
         }
     }
 
@@ -585,7 +597,14 @@ impl Evidence<'_> {
         };
         let command =
             nodes.first().map_or_else(String::new, |it| format!("lvsctl node describe {it}"));
-        v1::Cause { what, consequences, next_step, command, nodes, ..v1::Cause::default() }
+        v1::Cause {
+            what,
+            consequences,
+            next_step,
+            command,
+            nodes,
+            ..cause_of_kind(CauseKind::TrackedItem)
+        }
     }
 }
 
@@ -600,7 +619,7 @@ pub(super) fn competing_holders(
         let holds = |name: &&String| {
             let node = status.nodes.iter().find(|node| node.name == **name);
             let report = node.and_then(|node| reports.of_node(NodeId(node.id)));
-            report.is_some_and(|it| holds_set(it.response, &set))
+            report.is_some_and(|it| it.holds(&set))
         };
         if vip.also_on.iter().any(|name| holds(&name)) {
             names.extend(vip.also_on.iter().chain([&vip.holder]).filter(holds));
@@ -613,7 +632,12 @@ fn renewal_step(nodes: &str) -> String {
     format!("replace the file of tls.cert on {nodes}; it is reloaded automatically")
 }
 
-fn describe_problem(problem: &Problem) -> v1::Cause {
+/// Returns a cause that has only its kind.
+pub(super) fn cause_of_kind(kind: CauseKind) -> v1::Cause {
+    v1::Cause { kind: kind.name().to_owned(), ..v1::Cause::default() }
+}
+
+fn describe_problem(kind: CauseKind, problem: &Problem) -> v1::Cause {
     let next_step = if let Topic::LostAddress { next_step, .. } = &problem.topic {
         next_step.clone()
     } else if let Topic::OtherRouter { group, .. } = &problem.topic {
@@ -626,13 +650,13 @@ fn describe_problem(problem: &Problem) -> v1::Cause {
         next_step,
         command: problem.command.clone(),
         nodes: problem.topic.node().map(str::to_owned).into_iter().collect(),
-        ..v1::Cause::default()
+        ..cause_of_kind(kind)
     }
 }
 
 fn describe_drain(symptoms: &Symptoms<'_>) -> v1::Cause {
     let drain = symptoms.iter().find(|(problem, _)| matches!(problem.topic, Topic::Drained(_)));
-    describe_problem(drain.unwrap_or(&symptoms[0]).0)
+    describe_problem(CauseKind::Drained, drain.unwrap_or(&symptoms[0]).0)
 }
 
 fn describe_broken_links(symptoms: &Symptoms<'_>) -> v1::Cause {
@@ -656,6 +680,6 @@ fn describe_broken_links(symptoms: &Symptoms<'_>) -> v1::Cause {
         next_step: format!("open {ports} between {list} in the firewall, or repair the network"),
         command: "lvsctl doctor --all".to_owned(),
         nodes,
-        ..v1::Cause::default()
+        ..cause_of_kind(CauseKind::BrokenLinks)
     }
 }

@@ -8,7 +8,7 @@ use lvsmesh_core::fleet::membership::MAX_VOTING_DIRECTORS;
 use lvsmesh_core::fleet::peer_identity::SECOND_INIT;
 use lvsmesh_core::fleet::vote_swap;
 use lvsmesh_core::kernel_target::ServiceView;
-use lvsmesh_core::model::Member;
+use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::{Severity, SyncState};
 use lvsmesh_proto::internal::v1::HashedService;
@@ -161,9 +161,9 @@ fn add_discovery_problems(problems: &mut Vec<Problem>, status: &v1::StatusRespon
 fn add_reported_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) {
     for node in &evidence.status.nodes {
         let name = &node.name;
-        for reason in &node.warnings {
-            let problem = Problem::of_node(Severity::Trouble, name, format!("{name}: {reason}"));
-            let topic = Topic::Reported { node: name.clone(), reason: reason.clone() };
+        for fault in evidence.warnings(NodeId(node.id)) {
+            let problem = Problem::of_node(Severity::Trouble, name, format!("{name}: {fault}"));
+            let topic = Topic::Reported { node: name.clone(), fault: fault.clone() };
             problems.push(problem.about(topic));
         }
         for key in &node.foreign {

@@ -1,19 +1,17 @@
 //! Each director's state, such as holder or standby, and the time at which it entered that state.
 
 use lvsmesh_core::events::Kind;
-use lvsmesh_core::failover::director_ranking::Fitness;
+use lvsmesh_core::failover::director_ranking::Programs;
 use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::internal::status::{DirectorState, TrackResult};
-use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 use tokio::sync::watch;
 
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::reports::node_status::{
-    NodeResponses, holds_set, set_ineligibility, set_tracking_failure,
-};
+use crate::fleet::reports::member_report::MemberReport;
+use crate::fleet::reports::node_status::NodeResponses;
 
 /// Sets the state of each director that may hold a failover set. The time of an unreachable one is left at 0.
 pub(super) fn set_states(
@@ -26,11 +24,11 @@ pub(super) fn set_states(
         let Some(member) = state.member(NodeId(node.id)) else { continue };
         let sets: Vec<&SetName> =
             all_sets.iter().copied().filter(|set| document.may_hold(set, member)).collect();
-        let is_holder = |response: &SelfResponse| {
+        let is_holder = |response: &MemberReport| {
             status.vips.iter().filter(|vip| vip.routed.is_none()).any(|vip| {
                 vip.holder == member.name
                     || (vip.also_on.contains(&member.name)
-                        && holds_set(response, &SetName::new(&vip.failover_set)))
+                        && response.holds(&SetName::new(&vip.failover_set)))
             })
         };
         let (director_state, since) = match responses.get(&member.id) {
@@ -48,21 +46,20 @@ pub(super) fn set_states(
 /// Returns the state of a director that holds none of its `sets`. It is ready only if it could take over each.
 fn standby_state(
     node: &v1::NodeStatus,
-    response: &SelfResponse,
+    response: &MemberReport,
     sets: &[&SetName],
     state: &State,
 ) -> (DirectorState, u64) {
     let is_unready = |set: &&SetName| {
-        let fails_tracking = if set.is_default() {
-            !response.doubt.is_empty()
-        } else {
-            set_tracking_failure(response, set).is_some()
-        };
-        fails_tracking || set_ineligibility(response, set).is_some()
+        // Only the default set waits for the first result of a tracked item.
+        let is_pending = set.is_default()
+            && response.set(set).is_some_and(|it| it.state.programs == Programs::Unknown);
+        is_pending
+            || response.tracking_failure(set).is_some()
+            || response.ineligibility(set).is_some()
     };
-    let fitness = Fitness::from(response);
-    let is_ready = !sets.iter().any(is_unready) && fitness.unclaimable.is_empty();
-    let director_state = DirectorState::of_non_holder(node, fitness.drained, is_ready);
+    let is_ready = !sets.iter().any(is_unready) && response.can_claim_all_groups();
+    let director_state = DirectorState::of_non_holder(node, response.is_drained, is_ready);
     let failures = node.tracked.iter().filter(|it| it.outcome() == Some(TrackResult::Failing));
     let since = match director_state {
         DirectorState::Drained => state.routes().drains.get(&node.name).map(|it| it.unix_ms),
@@ -91,7 +88,7 @@ pub(super) fn set_unreachable_times(nodes: &mut [v1::NodeStatus], state: &State)
 /// Publishes the time whenever this node gets its first failover set or loses its last. Never returns.
 pub(crate) async fn record_hold_changes(fleet: FleetHandle, changed_unix_ms: watch::Sender<u64>) {
     let mut lease = fleet.lease.clone();
-    let mut lease_status = fleet.lease.outlook.clone();
+    let mut lease_status = fleet.lease.status.clone();
     let mut was_holding = false;
     loop {
         let has_groups = |set: &SetName| {

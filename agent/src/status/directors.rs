@@ -9,34 +9,37 @@ use lvsmesh_core::health::probes::HealthView;
 use lvsmesh_core::health::service_health::Reason;
 use lvsmesh_core::kernel_target::set_directors;
 use lvsmesh_core::model::{Member, SetName, Vip, text};
+use lvsmesh_core::node_fault::{FaultId, NodeFault};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::{DirectorState, Severity};
-use lvsmesh_proto::internal::v1::{Opinion, SelfResponse};
 use lvsmesh_proto::v1;
 
 use super::causes::Evidence;
 use super::problems::{Problem, Topic};
 use super::summary::join_names;
 use crate::fleet::reports::failure_impact::{FailureImpact, single_point_warning};
-use crate::fleet::reports::node_status::{NodeResponses, set_ineligibility, successful_responses};
+use crate::fleet::reports::member_report::MemberReport;
+use crate::fleet::reports::node_status::{NodeResponses, successful_responses};
 
 /// Adds the problems of VIP groups that the holder cannot serve, or whose adverts do not reach a standby.
 pub(super) fn add_vip_group_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) {
     let Evidence { state, reports, facts, status, .. } = evidence;
     let groups = state.document().vips.iter().zip(&status.vips).filter(|(vip, _)| !vip.is_routed());
     for (vip, v1::VipStatus { name, holder, silent, .. }) in groups {
-        let Some(report) = reports.holder(vip) else { continue };
+        let Some((holder_id, report)) = reports.holder(vip) else { continue };
         if let Some(reason) = report.unclaimable(name) {
             let effect = format!("VIP group {name} is not served by its holder {holder}");
             problems.push(Problem::of_fault(Severity::Outage, holder, reason, effect));
             continue;
         }
         let reason = facts.of_group(name);
-        problems.extend(reason.and_then(|reason| doubtful_holder(evidence, vip, holder, &reason)));
+        problems.extend(
+            reason.and_then(|reason| doubtful_holder(evidence, vip, (holder, report), &reason)),
+        );
         let missing_adverts = reports
             .iter()
-            .filter(|it| it.id != report.id && !silent && it.unadvertised.contains(name));
-        for member in missing_adverts.filter_map(|it| state.member(it.id)) {
+            .filter(|(id, it)| *id != holder_id && !silent && it.groups[name].view.is_unadvertised);
+        for member in missing_adverts.filter_map(|(id, _)| state.member(id)) {
             let line = format!(
                 "VIP group {name}: {} receives no VRRP adverts from {holder}; one of them may be cut off from {}",
                 member.name,
@@ -52,17 +55,19 @@ pub(super) fn add_vip_group_problems(problems: &mut Vec<Problem>, evidence: Evid
 fn doubtful_holder(
     evidence: Evidence<'_>,
     vip: &Vip,
-    holder: &str,
+    (holder, report): (&str, &MemberReport),
     reason: &Reason,
 ) -> Option<Problem> {
     let effect = format!("VIP group {} may be down", vip.name);
     let problem = Problem::of_node(Severity::Outage, holder, format!("{effect}: {reason}"));
-    if let Reason::TrackedItemFails(fault) = reason {
+    if let Reason::TrackedItemFails(_) = reason {
+        let fault = report.holder_failure(&vip.failover_set)?;
         let vips = evidence.vips_of(&vip.failover_set);
         Some(problem.about(Topic::fault(holder, fault, format!("{vips} on {holder} may be down"))))
-    } else if let Reason::AddressUnserved(fault) = reason {
-        let problem = Problem { quote: Some(fault.clone()), ..problem };
-        Some(problem.about(Topic::fault(holder, fault, effect)))
+    } else if let Reason::AddressUnserved(_) = reason {
+        let fault = report.groups[&vip.name].address_fault(&vip.name)?;
+        let problem = Problem { quote: Some(fault.id.clone()), ..problem };
+        Some(problem.about(Topic::fault(holder, &fault, effect)))
     } else {
         (*reason == Reason::AdvertsMissed).then_some(problem)
     }
@@ -107,12 +112,11 @@ pub(super) fn add_director_problems(
     }
     for (member, response) in &directors {
         // A director need not reach the pools of a set that it may not hold.
-        let differs = |view: &Opinion| HealthView::from(view.clone()).describe().is_some();
-        let sets = response.set_opinions.iter().filter(|(_, view)| differs(view));
-        let may_hold =
-            sets.map(|(set, _)| state.document().may_hold(&SetName::new(set), member)).max();
-        let opinion = response.opinion.clone().filter(|_| may_hold != Some(false));
-        if let Some(difference) = opinion.and_then(|it| HealthView::from(it).describe()) {
+        let sets =
+            response.sets.iter().filter(|(_, set)| set.state.real_servers.describe().is_some());
+        let may_hold = sets.map(|(set, _)| state.document().may_hold(set, member)).max();
+        let results = response.health.as_ref().filter(|_| may_hold != Some(false));
+        if let Some(difference) = results.and_then(HealthView::describe) {
             let line = format!("director {} {difference}", member.name);
             problems.push(Problem::of_node(Severity::Trouble, &member.name, line));
         }
@@ -147,24 +151,25 @@ fn add_ineligibility_problems(
     problems: &mut Vec<Problem>,
     state: &State,
     member: &Member,
-    response: &SelfResponse,
+    response: &MemberReport,
 ) {
     let (document, default) = (state.document(), SetName::DEFAULT);
     let sets = if document.vips.is_empty() { [&default].into() } else { document.failover_sets() };
-    let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
+    let mut by_fault = BTreeMap::<FaultId, (NodeFault, Vec<String>)>::new();
     for set in sets.into_iter().filter(|set| document.may_hold(set, member)) {
-        if let Some(reason) = set_ineligibility(response, set) {
-            by_reason.entry(reason).or_default().push(set.to_string());
+        if let Some(fault) = response.ineligibility(set) {
+            let (_, sets) = by_fault.entry(fault.id.clone()).or_insert((fault, Vec::new()));
+            sets.push(set.to_string());
         }
     }
-    for (reason, sets) in by_reason {
+    for (fault, sets) in BTreeSet::from_iter(by_fault.into_values()) {
         let object = match sets.len() {
             _ if !document.has_named_sets() => "VIPs".to_owned(),
             1 => format!("failover set {}", sets[0]),
             _ => format!("failover sets {}", join_names(&sets)),
         };
         let effect = format!("director {} cannot hold {object}", member.name);
-        problems.push(Problem::of_fault(Severity::Trouble, &member.name, reason, effect));
+        problems.push(Problem::of_fault(Severity::Trouble, &member.name, &fault, effect));
     }
 }
 

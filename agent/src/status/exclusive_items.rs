@@ -9,7 +9,6 @@ use lvsmesh_proto::v1;
 use super::causes::Evidence;
 use super::problems::Problem;
 use super::summary::join_names;
-use crate::fleet::reports::node_status::holds_set;
 
 /// The results of an exclusive item on the reachable directors of one failover set.
 struct ItemInSet<'a> {
@@ -64,7 +63,7 @@ fn items_in_set<'a>(evidence: &'a Evidence<'_>, set: &SetName) -> Vec<ItemInSet<
         let passing =
             directors.iter().filter(|(node, _)| result(node) == Some(TrackResult::Passing));
         let fails_on_holder = directors.iter().any(|(node, response)| {
-            holds_set(response, set) && result(node) == Some(TrackResult::Failing)
+            response.holds(set) && result(node) == Some(TrackResult::Failing)
         });
         let passing_on = passing.map(|(node, _)| node.name.clone()).collect();
         ItemInSet { name, passing_on, fails_on_holder }

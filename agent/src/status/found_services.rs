@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::kernel_target::found_services::Preview;
 use lvsmesh_core::kernel_target::{RealServerView, ServiceView};
-use lvsmesh_core::model::{NodeId, VipIndex};
+use lvsmesh_core::model::VipIndex;
 use lvsmesh_proto::v1;
 
 use super::causes::Evidence;
@@ -26,13 +26,18 @@ pub(super) fn to_proto(preview: Preview) -> v1::FoundService {
 }
 
 /// Returns the director on which another program has the group's addresses.
-fn master_node<'a>(group: &String, reports: &'a GroupReports<'a>) -> Option<Master<'a>> {
-    let report = reports.with_local_conflict(group)?;
-    Some((report.response.status.as_ref()?, report.found_in(group)))
+fn master_node<'a>(group: &str, reports: &GroupReports<'a>) -> Option<Master<'a>> {
+    let (_, report) = reports.with_local_conflict(group)?;
+    Some((&report.status, found_in(&report.status, group)))
+}
+
+/// Returns the group's IPVS services that the node leaves to another program.
+fn found_in<'a>(node: &'a v1::NodeStatus, group: &str) -> Vec<&'a v1::FoundService> {
+    node.found.iter().filter(|it| it.vip == group).collect()
 }
 
 /// A node, and the IPVS services of one VIP group that it has found.
-type Master<'a> = (&'a v1::NodeStatus, &'a [&'a v1::FoundService]);
+type Master<'a> = (&'a v1::NodeStatus, Vec<&'a v1::FoundService>);
 
 fn is_part_of(found: &v1::FoundService, view: &ServiceView) -> bool {
     view.listens.iter().any(|key| format_service_key(key) == found.service)
@@ -94,7 +99,7 @@ pub(super) fn set_takeover_risks(
                 ),
                 fix: Some(format!("see `lvsctl explain {}`, or use --force", service.name)),
             }),
-            None => lost_service(views, master).map(|message| v1::Reason {
+            None => lost_service(views, master.as_deref()).map(|message| v1::Reason {
                 kind: "no-server".to_owned(),
                 message,
                 fix: Some(
@@ -159,7 +164,7 @@ pub(super) fn add_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) 
         let any_table = || {
             vip.trial.as_ref()?;
             status.nodes.iter().find_map(|node| {
-                let found = reports.of_node(NodeId(node.id))?.found_in(&vip.name);
+                let found = found_in(node, &vip.name);
                 found.iter().any(|it| it.exists).then_some((node, found))
             })
         };

@@ -15,16 +15,18 @@ use std::time::Duration;
 
 use lvsmesh_core::command::Command;
 use lvsmesh_core::failover::SetReport;
-use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
+use lvsmesh_core::failover::director_ranking::{Fitness, GroupFitness, Programs, drained};
 use lvsmesh_core::failover::is_drained;
 use lvsmesh_core::health::probes::HealthView;
 use lvsmesh_core::kernel_target::Interfaces;
-use lvsmesh_core::model::SetName;
+use lvsmesh_core::model::{ByGroup, SetName};
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::{NodeFault, sentences};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use lvsmesh_proto::convert::encode_entry_at;
-use lvsmesh_proto::internal::v1::{ExclusiveItem, HashedService, Outage, SelfResponse};
+use lvsmesh_proto::internal::v1::{ExclusiveItem, HashedService, Outage};
 use lvsmesh_proto::v1;
 use nix::net::if_::{Interface, if_nameindex};
 use tokio::sync::watch;
@@ -42,6 +44,7 @@ use crate::fleet::local::notify_results::NotifyResults;
 use crate::fleet::membership::clone_detection::CloneDetector;
 use crate::fleet::membership::join_tracker::JoinTracker;
 use crate::fleet::membership::removal_detection::MembershipState;
+use crate::fleet::reports::member_report::MemberReport;
 use crate::fleet::reports::node_status::{
     base_node_status, format_listen_address, format_service_key,
 };
@@ -107,14 +110,13 @@ struct Snapshot {
     lease: LeaseStatus,
     tracked: TrackedResults,
     config: Arc<Config>,
-    log_fault: Option<String>,
     checks: CheckProgress,
     readiness: FailoverReadiness,
     local_changes: LocalChanges,
     routes: OwnRoutes,
     fitness: Fitness,
     missing_listeners: Vec<String>,
-    faults: Vec<String>,
+    faults: Vec<NodeFault>,
     is_log_lagging: bool,
     notify: NotifyResults,
 }
@@ -124,19 +126,22 @@ struct LocalChanges {
     has_served_alone: bool,
     commands: Vec<Command>,
     moves: Vec<(u64, Command)>,
-    warning: Option<String>,
+    warning: Option<NodeFault>,
 }
 
 impl LocalStatus for LocalNode {
-    fn status(&self) -> SelfResponse {
+    fn status(&self) -> MemberReport {
         let snapshot = self.snapshot();
-        let mut response =
-            SelfResponse { status: Some(self.node_status(&snapshot)), ..SelfResponse::default() };
+        let mut response = MemberReport {
+            status: self.node_status(&snapshot),
+            warnings: self.warnings(&snapshot),
+            ..MemberReport::default()
+        };
         self.fill_agent(&snapshot, &mut response);
         self.fill_lease(&snapshot, &mut response);
         self.fill_raft(&snapshot, &mut response);
-        self.fill_eligibility(&snapshot, &mut response);
         lease::fill_vip_groups(&snapshot, &mut response);
+        self.fill_sets(&snapshot, &mut response);
         self.fill_trials(&snapshot, &mut response);
         self.fill_failover(&snapshot, &mut response);
         self.fill_health_checks(&snapshot, &mut response);
@@ -152,21 +157,33 @@ impl LocalStatus for LocalNode {
 
     fn fitness(&self) -> Fitness {
         let tracked = self.tracked_results.borrow().clone();
-        let unclaimable = self.node_report.borrow().unclaimable.clone();
-        let connected = self.observer.uplink_reachability.borrow().clone();
+        let mut groups = ByGroup::<GroupFitness>::default();
+        {
+            let report = self.node_report.borrow();
+            for (group, fault) in &report.unclaimable {
+                groups[group].unclaimable = Some(fault.clone());
+            }
+            for (group, fault) in &report.incomplete {
+                groups[group].incomplete = Some(fault.clone());
+            }
+        }
+        for (group, answers) in self.observer.uplink_reachability.borrow().iter() {
+            groups[group].connected = Some(*answers);
+        }
+        for (group, answers) in self.observer.member_reachability.borrow().iter() {
+            groups[group].reaches_members = Some(*answers);
+        }
+        for group in self.observer.evidence.excused_groups() {
+            groups[group].has_clients = true;
+        }
         let programs = tracked.programs();
         let by_set = self.observer.probe_results.borrow().by_set.get(&SetName::DEFAULT).cloned();
         let real_servers = by_set.or_else(|| self.own_health_view()).unwrap_or_default();
         let score = tracked.score(self.current_config.borrow().track.priority);
-        let incomplete = self.node_report.borrow().incomplete.clone();
         let drained = is_drained(&self.raft.state.borrow().state, self.identity.id);
         Fitness {
-            unclaimable,
-            incomplete,
+            groups,
             drained,
-            connected,
-            reaches_members: self.observer.member_reachability.borrow().clone(),
-            has_clients: self.observer.evidence.excused_groups(),
             programs,
             score,
             real_servers,
@@ -197,10 +214,9 @@ impl LocalNode {
         // One statement for each channel, so that no two are locked at the same time.
         let report = self.node_report.borrow().clone();
         let tenure = *self.lease.tenure.borrow();
-        let lease = self.lease.outlook.borrow().clone();
+        let lease = self.lease.status.borrow().clone();
         let tracked = self.tracked_results.borrow().clone();
         let config = Arc::clone(&self.current_config.borrow());
-        let log_fault = self.raft.fault();
         let checks = self.observer.check_progress.borrow().clone();
         let readiness = self.failover_readiness.borrow().clone();
         let local_changes = self.local_changes();
@@ -209,7 +225,7 @@ impl LocalNode {
         let missing_listeners = self.listening_sockets.missing_listeners(&state, self.identity.id);
         let missing_listeners = missing_listeners.iter().map(format_listen_address).collect();
         let fork = Vec::from_iter(super::sole_voter::fork_fault(&state, &raft));
-        let faults = [fork, self.observer.faults.messages(), report.faults.clone()].concat();
+        let faults = [fork, self.observer.faults.current(), report.faults.clone()].concat();
         let is_log_lagging = self.observer.failover_state.borrow().is_raft_log_lagging;
         let notify = self.observer.notify_results.borrow().clone();
         Snapshot {
@@ -221,7 +237,6 @@ impl LocalNode {
             lease,
             tracked,
             config,
-            log_fault,
             checks,
             readiness,
             local_changes,
@@ -251,15 +266,14 @@ impl LocalNode {
         let may_hold = self.is_director(state) && state.document().held().next().is_some();
         let tracked_items = item_statuses(&config.track, tracked, &self.tracked_details.borrow());
         v1::NodeStatus {
-            unready: self.unready_reason(snapshot).unwrap_or_default(),
+            unready: self.unready_reason(snapshot).map_or_default(|fault| fault.sentence),
             reachable: true,
             revision: state.revision(),
             converged: report.converged_on(state),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            warnings: self.warnings(snapshot),
             foreign: report.foreign.iter().map(format_service_key).collect(),
             found: report.found.iter().cloned().map(super::found_services::to_proto).collect(),
-            faults: snapshot.faults.clone(),
+            faults: sentences(&snapshot.faults),
             drift_repaired: report.drift_repaired,
             last_drift: report.last_drift.clone(),
             operations: report.operations,
@@ -274,19 +288,19 @@ impl LocalNode {
     }
 
     /// Describes this run of the agent, and its machine.
-    fn fill_agent(&self, snapshot: &Snapshot, response: &mut SelfResponse) {
+    fn fill_agent(&self, snapshot: &Snapshot, response: &mut MemberReport) {
         response.incarnation = self.incarnation;
         response.level = LEVEL;
         response.source_commit = lvsmesh_proto::version::commit().to_owned();
         response.unix_ms = unix_ms();
         response.page.clone_from(&self.ui_origin);
-        response.unheard.clone_from(&snapshot.missing_listeners);
+        response.missing_listeners.clone_from(&snapshot.missing_listeners);
         if self.is_director(&snapshot.state) {
             response.interfaces = usable_interface_names(&self.startup_config.interfaces);
         }
     }
 
-    fn fill_raft(&self, snapshot: &Snapshot, response: &mut SelfResponse) {
+    fn fill_raft(&self, snapshot: &Snapshot, response: &mut MemberReport) {
         let raft = &snapshot.raft;
         response.raft_term = raft.term;
         response.raft_leader = raft.leader.map_or(0, |id| id.0);
@@ -297,24 +311,34 @@ impl LocalNode {
         response.notes.extend(self.membership.unconfirmed_note());
     }
 
-    /// Says whether this node may hold the default set.
-    fn fill_eligibility(&self, snapshot: &Snapshot, response: &mut SelfResponse) {
-        let Snapshot { state, report, log_fault, .. } = snapshot;
-        let ineligible = self.ineligible_reason(state, report, &SetName::DEFAULT);
-        response.eligible_without_log = ineligible.is_none();
-        response.eligible = ineligible.is_none() && log_fault.is_none();
-        response.ineligible_reason = log_fault.clone().or(ineligible).unwrap_or_default();
+    /// Reports this node's state in each failover set, except for what the lease and the fitness say of the default one.
+    fn fill_sets(&self, snapshot: &Snapshot, response: &mut MemberReport) {
+        let Snapshot { state, report, lease, .. } = snapshot;
+        let default_set = response.set_mut(&SetName::DEFAULT);
+        default_set.state.ineligible = self.ineligible_reason(state, report, &SetName::DEFAULT);
+        default_set.failback = self.failback.status();
+        for (name, set_state) in self.named_set_reports() {
+            for vip in state.document().groups_in(&name).filter(|_| set_state.is_holding) {
+                if lease.groups.get(&vip.name).is_some_and(|it| it.awaits_previous_holder) {
+                    response.groups[&vip.name].moving_to = Some(name.clone());
+                }
+            }
+            let set = response.set_mut(&name);
+            set.is_candidate = true;
+            set.state = set_state;
+            set.failback = self.failback.status_in(&name);
+        }
     }
 
-    /// Reports what decides which director serves: fitness, failback, named sets and routes.
-    fn fill_failover(&self, snapshot: &Snapshot, response: &mut SelfResponse) {
+    /// Reports what decides which director serves: fitness, outages and routes.
+    fn fill_failover(&self, snapshot: &Snapshot, response: &mut MemberReport) {
         let Snapshot { state, fitness, lease, routes, .. } = snapshot;
-        response.fitness = Some(fitness.clone().into());
+        response.set_fitness(fitness.clone());
         response.reporting =
             self.observer.failover_state.borrow().reports().map(|(id, _)| id.0).collect();
-        response.failback = self.failback.status();
-        response.sets = self.set_states().into_iter().collect();
-        response.routes = routes.to_proto().collect();
+        for (group, route) in routes.to_proto() {
+            response.groups[group].route = Some(Box::new(route));
+        }
         response.hold_changed_unix_ms = *self.hold_changed_unix_ms.borrow();
         let outage = self.observer.outages.borrow().recent(&SetName::DEFAULT, raw_now());
         response.recent_outage = outage.map(|it| Outage {
@@ -322,21 +346,26 @@ impl LocalNode {
             missing_voters: it.missing_voters.into_iter().collect(),
         });
         if self.is_director(state) {
-            response.awaiting_first_probe = self.groups_awaiting_probe(state, fitness, lease);
+            for group in self.groups_awaiting_probe(state, fitness, lease) {
+                response.groups[group].view.awaits_first_probe = true;
+            }
         }
     }
 
-    fn fill_health_checks(&self, snapshot: &Snapshot, response: &mut SelfResponse) {
+    fn fill_health_checks(&self, snapshot: &Snapshot, response: &mut MemberReport) {
         let by_set = self.observer.probe_results.borrow().by_set.clone();
         response.checks = snapshot.checks.to_proto();
-        response.opinion = self.own_health_view().as_ref().map(Into::into);
-        response.set_opinions =
-            by_set.iter().map(|(set, view)| (set.as_str().to_owned(), view.into())).collect();
+        response.health = self.own_health_view();
+        for (name, results) in by_set {
+            let set = response.set_mut(&name);
+            set.has_own_results = true;
+            set.state.real_servers = results;
+        }
         response.path_faults = self.observer.path_faults();
         response.full_services = self.observer.full_services.borrow().iter().cloned().collect();
     }
 
-    fn fill_discovery(&self, snapshot: &Snapshot, response: &mut SelfResponse) {
+    fn fill_discovery(&self, snapshot: &Snapshot, response: &mut MemberReport) {
         response.has_read_sources = snapshot.has_read_sources;
         response.bridging = self.discovery_warnings.bridging_servers();
     }
@@ -346,14 +375,14 @@ impl LocalNode {
     }
 
     /// Returns why this node is not ready to hold one of its sets, if it is a director.
-    fn unready_reason(&self, snapshot: &Snapshot) -> Option<String> {
+    fn unready_reason(&self, snapshot: &Snapshot) -> Option<NodeFault> {
         let Snapshot { state, report, tracked, fitness, .. } = snapshot;
         let member = state.member(self.identity.id).filter(|own| own.is_director())?;
         let obstacle = |set: &SetName| {
-            report.ineligible_for(set).map(str::to_owned).or_else(|| tracked.of_set(set).fault())
+            report.ineligible_for(set).cloned().or_else(|| tracked.of_set(set).fault())
         };
         let reason = own_sets(state.document(), Some(member)).iter().find_map(obstacle);
-        reason.or_else(|| fitness.drained.then(|| "it is drained".to_owned()))
+        reason.or_else(|| fitness.drained.then(drained))
     }
 
     /// Returns why this node cannot hold `set`, apart from a fault of its Raft log.
@@ -362,8 +391,9 @@ impl LocalNode {
         state: &State,
         report: &NodeReport,
         set: &SetName,
-    ) -> Option<String> {
-        let stopping = || self.raft.is_stopping().then(|| "its agent is stopping".to_owned());
+    ) -> Option<NodeFault> {
+        let stopping =
+            || self.raft.is_stopping().then(|| node_fault!(Stopping, "its agent is stopping"));
         report.obstacle_to_holding(state, self.identity.id, set).or_else(stopping)
     }
 
@@ -376,8 +406,9 @@ impl LocalNode {
     ) -> Vec<String> {
         let without_probe = self.observer.groups_without_probe.borrow().clone();
         let is_waiting = |group: &String| {
-            let is_open = lease_status.claims.contains_key(group);
-            let is_decided = fitness.connected.contains_key(group) || without_probe.contains(group);
+            let is_open = lease_status.groups.contains_key(group);
+            let is_decided =
+                fitness.groups[group].connected.is_some() || without_probe.contains(group);
             !is_open || !is_decided
         };
         let groups = groups_allowed_on(state, self.identity.id);
@@ -394,10 +425,10 @@ impl LocalNode {
 }
 
 /// Reports the addresses and IPVS services in the kernel.
-fn fill_kernel(snapshot: &Snapshot, response: &mut SelfResponse) {
+fn fill_kernel(snapshot: &Snapshot, response: &mut MemberReport) {
     let Snapshot { report, lease, .. } = snapshot;
     let attached = report.vips_attached.iter().filter(|it| !lease.partly_claimed.contains(it));
-    response.vips_attached = attached.map(ToString::to_string).collect();
+    response.served = attached.copied().collect();
     response.is_adding_addresses = !lease.partly_claimed.is_empty();
     for (service, &digest) in &report.hashed {
         let is_settling = report.is_hash_table_settling(service, std::time::Instant::now());
@@ -406,7 +437,7 @@ fn fill_kernel(snapshot: &Snapshot, response: &mut SelfResponse) {
     response.refused = report.refused.iter().map(ToString::to_string).collect();
 }
 
-fn fill_readiness(snapshot: &Snapshot, response: &mut SelfResponse) {
+fn fill_readiness(snapshot: &Snapshot, response: &mut MemberReport) {
     let readiness = &snapshot.readiness;
     response.vrrp_daemon.clone_from(&readiness.vrrp_daemon);
     response.links.clone_from(&readiness.links);
@@ -419,41 +450,40 @@ fn fill_readiness(snapshot: &Snapshot, response: &mut SelfResponse) {
         snapshot.config.notify_targets().into_iter().map(Into::into).collect();
 }
 
-fn fill_tracking(snapshot: &Snapshot, response: &mut SelfResponse) {
+fn fill_tracking(snapshot: &Snapshot, response: &mut MemberReport) {
     let Snapshot { state, tracked, config, .. } = snapshot;
     let sets = state.document().failover_sets();
-    let untracked = sets.into_iter().filter(|set| tracked.of_set(set).0.is_empty());
-    response.untracked_sets = untracked.map(ToString::to_string).collect();
+    for set in sets.into_iter().filter(|set| tracked.of_set(set).0.is_empty()) {
+        response.set_mut(set).is_untracked = true;
+    }
     response.excluding_items = tracked.excluding_items();
     for (name, item) in config.track.items.iter().filter(|(_, item)| item.exclusive) {
         let sets = item.sets.iter().map(ToString::to_string).collect();
         response.exclusive_items.push(ExclusiveItem { name: name.clone(), sets });
     }
-    let failures = tracked.failures_by_item().into_iter();
-    response.tracked_warnings = failures.filter_map(|(item, it)| Some((item, it?))).collect();
-    response.doubt = tracked.unready_reason().unwrap_or_default();
 }
 
-fn fill_notify_results(snapshot: &Snapshot, response: &mut SelfResponse) {
+fn fill_notify_results(snapshot: &Snapshot, response: &mut MemberReport) {
     let notify = &snapshot.notify;
     let document = snapshot.state.document();
     response.notify_failure = notify.current_or_recent_failure();
-    response.unconfirmed_groups = notify.awaiting_first_success.clone().into_iter().collect();
-    response.failed_repeat = notify.rerun_error(document, &SetName::DEFAULT);
-    response.failed_set_repeats = document
-        .named_sets()
-        .filter_map(|set| Some((set.to_string(), notify.rerun_error(document, set)?)))
-        .collect();
+    for (group, reason) in &notify.awaiting_first_success {
+        response.groups[group].unconfirmed = Some(reason.clone());
+    }
+    for set in document.failover_sets() {
+        if let Some(fault) = notify.rerun_error(document, set) {
+            response.set_mut(set).failing_script = Some(fault);
+        }
+    }
 }
 
-fn fill_local_changes(snapshot: &Snapshot, response: &mut SelfResponse) {
-    let LocalChanges { has_served_alone, commands, moves, warning } = &snapshot.local_changes;
+fn fill_local_changes(snapshot: &Snapshot, response: &mut MemberReport) {
+    let LocalChanges { has_served_alone, commands, moves, .. } = &snapshot.local_changes;
     response.has_served_alone = *has_served_alone;
     response.uncommitted =
         commands.iter().map(|command| encode_entry_at(0, command, "", 0, 0)).collect();
     response.uncommitted_moves =
         moves.iter().map(|(at, command)| encode_entry_at(*at, command, "", 0, 0)).collect();
-    response.uncommitted_warning = warning.clone().unwrap_or_default();
 }
 
 /// Returns the interface names that a document can use on this machine. Empty if the interfaces cannot be listed.

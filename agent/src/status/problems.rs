@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 
 use lvsmesh_core::failover::Outage;
 use lvsmesh_core::model::SetName;
+use lvsmesh_core::node_fault::{FaultId, NodeFault};
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 
@@ -26,12 +27,12 @@ pub(super) enum Topic {
     /// The node's own warning.
     Reported {
         node: String,
-        reason: String,
+        fault: NodeFault,
     },
-    /// The `effect` of a fault that the node reports as `reason`.
+    /// The `effect` of a fault that the node reports.
     Fault {
         node: String,
-        reason: String,
+        fault: NodeFault,
         effect: String,
     },
     /// The director is drained.
@@ -83,14 +84,16 @@ pub(super) enum Topic {
         node: Option<String>,
         fault: RealServerFault,
     },
+    /// Several real servers of a service have the same fault.
+    RealServers,
     /// A weakness of the fleet's design, rather than something that has failed.
     Advice,
     Other,
 }
 
 impl Topic {
-    pub(super) fn fault(node: &str, reason: &str, effect: String) -> Self {
-        Self::Fault { node: node.to_owned(), reason: reason.to_owned(), effect }
+    pub(super) fn fault(node: &str, fault: &NodeFault, effect: String) -> Self {
+        Self::Fault { node: node.to_owned(), fault: fault.clone(), effect }
     }
 
     /// Returns the name of the affected node, if there is exactly one.
@@ -113,6 +116,7 @@ impl Topic {
             | Self::BrokenLink { .. }
             | Self::NoHolder { .. }
             | Self::OtherRouter { .. }
+            | Self::RealServers
             | Self::Advice
             | Self::SinglePoint { .. }
             | Self::Other => None,
@@ -176,8 +180,8 @@ pub(super) struct Problem {
     pub(super) topic: Topic,
     /// Whether the problem concerns a VIP group on trial, or one of its services.
     pub(super) is_about_trial: bool,
-    /// The node's own words with which `line` ends.
-    pub(super) quote: Option<String>,
+    /// The node's fault with whose sentence `line` ends.
+    pub(super) quote: Option<FaultId>,
 }
 
 impl Problem {
@@ -200,10 +204,15 @@ impl Problem {
             .about(Topic::Node(node.to_owned()))
     }
 
-    /// Creates the problem that the fault which `node` reports as `reason` has `effect`.
-    pub(super) fn of_fault(severity: Severity, node: &str, reason: &str, effect: String) -> Self {
-        let problem = Self::of_node(severity, node, effect.clone()).quoting(reason);
-        problem.about(Topic::fault(node, reason, effect))
+    /// Creates the problem that a `fault` of `node` has `effect`.
+    pub(super) fn of_fault(
+        severity: Severity,
+        node: &str,
+        fault: &NodeFault,
+        effect: String,
+    ) -> Self {
+        let problem = Self::of_node(severity, node, format!("{effect}: {fault}"));
+        Self { quote: Some(fault.id.clone()), ..problem }.about(Topic::fault(node, fault, effect))
     }
 
     pub(super) fn about(self, topic: Topic) -> Self {
@@ -212,11 +221,6 @@ impl Problem {
 
     pub(super) fn about_trial(self, is_about_trial: bool) -> Self {
         Self { is_about_trial, ..self }
-    }
-
-    /// Ends the line with a `reason` that the node reports.
-    pub(super) fn quoting(self, reason: &str) -> Self {
-        Self { line: format!("{}: {reason}", self.line), quote: Some(reason.to_owned()), ..self }
     }
 }
 
@@ -261,7 +265,7 @@ fn merge_by_service(problems: &[Problem]) -> Vec<Problem> {
             let (count, effect) = (alike.len(), effect.phrase());
             let line = format!("{count} real servers of service {service} get {effect} {reason}");
             let problem = Problem::trouble(format!("lvsctl explain {service}"), line);
-            merged.push(problem.about_trial(alike[0].is_about_trial));
+            merged.push(problem.about(Topic::RealServers).about_trial(alike[0].is_about_trial));
         }
     }
     merged
@@ -311,8 +315,8 @@ pub(super) fn concerns(problems: &[Problem]) -> Vec<v1::Concern> {
     let (mut lines, mut quotes) = (HashSet::new(), HashSet::new());
     for problem in problems.iter().filter(|it| it.topic.is_listed()) {
         let Problem { command, line, topic, quote, .. } = problem;
-        let is_quoted = matches!(topic, Topic::Reported { node, reason }
-            if quotes.contains(&(command, (node.as_str(), reason))));
+        let is_quoted = matches!(topic, Topic::Reported { node, fault }
+            if quotes.contains(&(command, (node.as_str(), &fault.id))));
         if !is_quoted && lines.insert((command, line)) {
             quotes.extend(topic.node().zip(quote.as_ref()).map(|quoted| (command, quoted)));
             distinct.push(problem);
@@ -340,9 +344,10 @@ mod tests {
         let timed_out = |pool| Problem::trouble("", format!("pool {pool}: timed out"));
         let mut problems = Vec::from(["a", "b", "a"].map(timed_out));
         let effect = "lvs-10 cannot hold".to_owned();
-        problems.push(Problem::of_fault(Severity::Trouble, "lvs-10", "no carrier", effect));
+        let fault = lvsmesh_core::node_fault!(NoCarrier, "no carrier");
+        problems.push(Problem::of_fault(Severity::Trouble, "lvs-10", &fault, effect));
         for node in ["lvs-1", "lvs-10"] {
-            let topic = Topic::Reported { node: node.into(), reason: "no carrier".into() };
+            let topic = Topic::Reported { node: node.into(), fault: fault.clone() };
             problems.push(
                 Problem::trouble("lvsctl doctor lvs-10", format!("{node}: no carrier"))
                     .about(topic),

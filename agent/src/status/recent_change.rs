@@ -3,8 +3,10 @@
 use lvsmesh_core::document::secrets::redact_change;
 use lvsmesh_core::document::trials;
 use lvsmesh_core::state::State;
-use lvsmesh_proto::internal::status::Severity;
+use lvsmesh_proto::internal::status::{CauseKind, Severity};
 use lvsmesh_proto::v1;
+
+use super::causes::cause_of_kind;
 
 /// Age in minutes from which a revision is no longer suspected.
 const MAX_AGE_MINUTES: u64 = 15;
@@ -34,6 +36,6 @@ pub(super) fn note(state: &State, now_ms: u64) -> Option<v1::Cause> {
             latest.revision, latest.author
         ),
         next_step: "if the trouble began with it, undo it with `lvsctl rollback`".to_owned(),
-        ..v1::Cause::default()
+        ..cause_of_kind(CauseKind::RecentChange)
     })
 }

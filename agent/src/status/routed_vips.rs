@@ -6,12 +6,14 @@ use lvsmesh_core::command::{Announcement, Route};
 use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::kernel_target;
 use lvsmesh_core::model::{Member, Service, Vip};
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 
 use super::causes::Evidence;
 use super::problems::Problem;
+use crate::fleet::reports::member_report::previous_release::is_same_fault;
 use crate::fleet::reports::node_status::{NodeResponses, format_service_key};
 use crate::fleet::reports::route_announcement_status::{director_routes, forwarding_directors};
 
@@ -67,8 +69,14 @@ pub(super) fn add_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) 
     }
     for ([director, announcement, reason], groups) in unready {
         let groups = groups.join(", ");
-        let line = format!("VIP group {groups}: the route of {director} is {announcement}");
-        problems.push(Problem::of_node(Severity::Trouble, director, line).quoting(reason));
+        let line =
+            format!("VIP group {groups}: the route of {director} is {announcement}: {reason}");
+        // A route's reason arrives without a kind.
+        let reason = NodeFault::unclassified(reason);
+        let mut warnings =
+            state.member_by_name(director).into_iter().flat_map(|it| evidence.warnings(it.id));
+        let quote = warnings.find(|it| is_same_fault(it, &reason)).map(|it| it.id.clone());
+        problems.push(Problem { quote, ..Problem::of_node(Severity::Trouble, director, line) });
     }
     for vip in state.document().routed() {
         let is_director = |name: &str| state.member_by_name(name).is_some_and(Member::is_director);

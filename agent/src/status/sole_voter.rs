@@ -1,6 +1,8 @@
 //! Warnings for a pair in which a stopped director leaves the other as the only voter.
 
 use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::RaftRole;
@@ -23,11 +25,12 @@ fn remaining_voter<'a>(state: &'a State, raft: &RaftStatus, director: &Member) -
 }
 
 /// Returns the fault of a director that has found that its partner has led alone too.
-pub(super) fn fork_fault(state: &State, raft: &RaftStatus) -> Option<String> {
+pub(super) fn fork_fault(state: &State, raft: &RaftStatus) -> Option<NodeFault> {
     let partner = &state.member(raft.declared_down.filter(|_| raft.is_forked)?)?.name;
     let own = &state.member(raft.id)?.name;
     let (leader, other) = if raft.leading { (own, partner) } else { (partner, own) };
-    Some(format!(
+    Some(node_fault!(
+        Forked(leader, other),
         "the pair has forked, because `lvsctl node down` ran on both directors: {leader} leads, and does not have the \
          changes made on {other}; save the output of `lvsctl get` on {other}, and then rejoin {other} with \
          `lvs-agent join --replace`"
@@ -108,26 +111,27 @@ pub(super) fn demotion_warning(evidence: Evidence<'_>, member: &Member) -> Optio
 
 /// In a two-node fleet, adds a restored-disk fault to the voter if the learner's log is ahead of the voter's. No leader
 /// can be elected then, because the learner can neither campaign nor vote. The restored node detects this itself only
-/// if its disk image lists it as the only voter.
-pub(super) fn flag_node_with_restored_disk(nodes: &mut [NodeStatus], responses: &NodeResponses) {
-    let [first, second] = nodes else { return };
+/// if its disk image lists it as the only voter. Returns the node and its fault.
+pub(super) fn flag_node_with_restored_disk(
+    nodes: &mut [NodeStatus],
+    responses: &NodeResponses,
+) -> Option<(NodeId, NodeFault)> {
+    let [first, second] = nodes else { return None };
     let response_of = |node: &NodeStatus| responses.get(&NodeId(node.id))?.as_ref().ok();
-    let (Some(first_response), Some(second_response)) = (response_of(first), response_of(second))
-    else {
-        return;
-    };
+    let first_response = response_of(first)?;
+    let second_response = response_of(second)?;
     let (behind, ahead, ahead_response) = if first_response.commit < second_response.commit {
         (first, second, second_response)
     } else {
         (second, first, first_response)
     };
-    let is_learner = ahead_response
-        .status
-        .as_ref()
-        .is_some_and(|status| status.raft_role() == Some(RaftRole::Learner));
-    if is_learner && first_response.commit != second_response.commit && behind.faults.is_empty() {
-        let fault = restored_disk_message(&behind.name, &ahead.name);
-        behind.warnings.push(fault.clone());
-        behind.faults.push(fault);
+    let is_learner = ahead_response.status.raft_role() == Some(RaftRole::Learner);
+    if !is_learner || first_response.commit == second_response.commit || !behind.faults.is_empty() {
+        return None;
     }
+    let message = restored_disk_message(&behind.name, &ahead.name);
+    let fault = node_fault!(RestoredDisk(behind.name, ahead.name), "{message}");
+    behind.warnings.push(message.clone());
+    behind.faults.push(message);
+    Some((NodeId(behind.id), fault))
 }

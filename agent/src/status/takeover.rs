@@ -5,8 +5,8 @@ use lvsmesh_core::model::{AllowedDirectors, Member, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 
-use crate::fleet::reports::node_status::set_ineligibility;
-use crate::fleet::sets::set_holders::{GroupReport, GroupReports};
+use crate::fleet::reports::member_report::{GroupRecord, TrialServer};
+use crate::fleet::sets::set_holders::GroupReports;
 
 const NO_DIRECTOR_FIX: &str = "leave keepalived running, and repair a director; `lvs-agent check-config` lists \
     refused scripts. If only keepalived's own address is in the way, stop keepalived instead (docs/migrate.md)";
@@ -39,14 +39,15 @@ fn lack_of_directors(
         let Some(report) = reports.of_node(director.id) else {
             return Some("it is unreachable".to_owned());
         };
-        if report.claimed.contains(&vip.name) {
+        let group = &report.groups[&vip.name];
+        if group.is_claimed {
             return None;
         }
         if vip.trial {
-            return obstacle_after_trial(vip, report);
+            return obstacle_after_trial(group);
         }
-        let ineligible = set_ineligibility(report.response, &vip.failover_set).map(str::to_owned);
-        ineligible.or_else(|| report.unclaimable(&vip.name).cloned())
+        let ineligible = report.ineligibility(&vip.failover_set);
+        ineligible.or_else(|| group.fitness.unclaimable.clone()).map(|fault| fault.sentence)
     };
     let reasons: Vec<String> = state
         .members()
@@ -59,25 +60,23 @@ fn lack_of_directors(
     Some(format!("no director can hold it: {}", reasons.join(", ")))
 }
 
-/// Returns why the director that sent `report` could not hold a group that is now on trial.
-fn obstacle_after_trial(vip: &Vip, report: &GroupReport<'_>) -> Option<String> {
-    match report.response.trials.get(&vip.name) {
-        None => Some("it has not examined the group yet".to_owned()),
-        Some(observation) if !observation.obstacle.is_empty() => Some(observation.obstacle.clone()),
-        Some(_) => report
-            .local_conflicts
-            .contains(&vip.name)
-            .then(|| "another program there has its addresses".to_owned()),
-    }
+/// Returns why a director could not hold a group that is now on trial.
+fn obstacle_after_trial(group: &GroupRecord) -> Option<String> {
+    let Some(trial) = &group.trial else {
+        return Some("it has not examined the group yet".to_owned());
+    };
+    let conflict =
+        || group.has_local_conflict.then(|| "another program there has its addresses".to_owned());
+    trial.obstacle.as_ref().map(ToString::to_string).or_else(conflict)
 }
 
 fn advert_rejection(vip: &Vip, reports: &GroupReports<'_>) -> Option<String> {
-    reports.iter().find_map(|it| it.response.advert_rejections.get(&vip.name).cloned())
+    reports.iter().find_map(|(_, it)| it.groups[&vip.name].advert_rejection.clone())
 }
 
 /// Describes a machine that has the addresses, but whose adverts no director receives. No contest starts without them.
 fn lack_of_adverts(state: &State, vip: &Vip, reports: &GroupReports<'_>) -> Option<String> {
-    let holder = reports.holder(vip);
+    let holder = reports.holder(vip).map(|(_, report)| report);
     // A listed peer may receive the fleet's adverts without sending its own to the fleet.
     if reports.external_priority(&vip.name).is_some()
         || holder.is_some_and(|it| it.has_group(vip))
@@ -87,16 +86,18 @@ fn lack_of_adverts(state: &State, vip: &Vip, reports: &GroupReports<'_>) -> Opti
     }
     let local_user = reports
         .with_local_conflict(&vip.name)
-        .and_then(|it| state.member(it.id))
+        .and_then(|(id, _)| state.member(id))
         .map(|member| format!("another program on {} has its addresses", member.name));
     let answering_host = || {
-        let mut observations = reports.iter().filter_map(|it| it.response.trials.get(&vip.name));
-        let mac = &observations.find(|it| !it.answering_mac.is_empty())?.answering_mac;
-        Some(format!("{mac} answers for its addresses"))
+        reports.iter().find_map(|(_, report)| {
+            let TrialServer::Host(mac) = &report.groups[&vip.name].trial.as_ref()?.server else {
+                return None;
+            };
+            Some(format!("{mac} answers for its addresses"))
+        })
     };
-    let user = local_user
-        .or_else(|| holder?.response.blocked_groups.get(&vip.name).cloned())
-        .or_else(answering_host)?;
+    let user =
+        local_user.or_else(|| holder?.groups[&vip.name].blocked.clone()).or_else(answering_host)?;
     Some(format!(
         "{user}, but no director receives adverts for VRID {} on {}; the master may use AH, other peers, another \
          multicast group or another link",

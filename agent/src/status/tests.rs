@@ -8,9 +8,13 @@ use std::net::SocketAddr;
 
 use lvsmesh_core::command::SourceStatus;
 use lvsmesh_core::command::{Command, Discovered, Drain, HealthChange, Place, Readiness};
+use lvsmesh_core::failover::SetReport;
 use lvsmesh_core::health::probes::Differing;
+use lvsmesh_core::model::SetName;
 use lvsmesh_core::model::{Check, CheckKind, Discovery, FileSource, NoQuorum, RealServer};
 use lvsmesh_core::model::{Document, PoolSource};
+use lvsmesh_core::node_fault::FaultKind;
+use lvsmesh_core::node_fault::NodeFault;
 
 use lvsmesh_proto::v1::StatusResponse;
 
@@ -18,6 +22,7 @@ use lvsmesh_core::health::probes::HealthView;
 
 use super::*;
 use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, ip, reference_document};
+use crate::fleet::reports::member_report::MemberReport;
 
 const TERM: u64 = 7;
 
@@ -34,26 +39,29 @@ fn leader_raft_status() -> RaftStatus {
 }
 
 /// Returns the response of a healthy follower of lvs-1.
-fn follower_response(revision: u64) -> SelfResponse {
+fn follower_response(revision: u64) -> MemberReport {
     let status =
         v1::NodeStatus { reachable: true, revision, converged: true, ..v1::NodeStatus::default() };
-    SelfResponse {
-        status: Some(status),
-        raft_term: TERM,
-        raft_leader: LVS_1.0,
-        eligible: true,
-        ..SelfResponse::default()
-    }
+    MemberReport { status, raft_term: TERM, raft_leader: LVS_1.0, ..MemberReport::default() }
 }
 
-fn holder_response(revision: u64) -> SelfResponse {
-    SelfResponse {
-        holding: true,
+fn holder_response(revision: u64) -> MemberReport {
+    let mut response = MemberReport {
         epoch: TERM,
         lease_remaining_ms: 150,
-        vips_attached: vec![ip(100).to_string()],
+        served: [ip(100)].into(),
         ..follower_response(revision)
-    }
+    };
+    default_set(&mut response).is_holding = true;
+    response
+}
+
+fn default_set(response: &mut MemberReport) -> &mut SetReport {
+    &mut response.set_mut(&SetName::DEFAULT).state
+}
+
+fn fault(sentence: &str) -> NodeFault {
+    NodeFault::from_error(FaultKind::KernelError, sentence)
 }
 
 fn healthy_responses(fleet: &TestFleet) -> NodeResponses {
@@ -72,7 +80,7 @@ fn build_status(fleet: &TestFleet, responses: &NodeResponses) -> StatusResponse 
 fn edit_response(
     responses: &mut NodeResponses,
     id: NodeId,
-    change: impl FnOnce(&mut SelfResponse),
+    change: impl FnOnce(&mut MemberReport),
 ) {
     change(responses.get_mut(&id).unwrap().as_mut().unwrap());
 }
@@ -194,7 +202,7 @@ fn quorum_is_reported_only_if_leader_and_majority_name_the_same_leader() {
     let fleet = TestFleet::new();
     let failed = || Err(NodeError::Failed("no answer".into()));
     let reporting_leader = |term, leader: NodeId| {
-        Ok(SelfResponse { raft_term: term, raft_leader: leader.0, ..follower_response(1) })
+        Ok(MemberReport { raft_term: term, raft_leader: leader.0, ..follower_response(1) })
     };
     let leader = || Ok(holder_response(1));
     let follower = || Ok(follower_response(1));
@@ -241,20 +249,24 @@ fn warnings_are_one_line_each_and_ordered_by_urgency() {
         unlisted: [].into(),
         inherited: [].into(),
     }));
-    let fault = Some("VIP 192.168.3.100 is not on lo".to_owned());
-    fleet.apply_command(Command::Ready(Readiness { node: LVS_2, digest: 1, fault, items: None }));
+    let missing = Some("VIP 192.168.3.100 is not on lo".to_owned());
+    fleet.apply_command(Command::Ready(Readiness {
+        node: LVS_2,
+        digest: 1,
+        fault: missing,
+        items: None,
+    }));
 
     let mut responses = healthy_responses(&fleet);
     responses.insert(WEB_1, Err(NodeError::Failed("connection refused".into())));
-    edit_response(&mut responses, LVS_1, |response| response.holding = false);
+    edit_response(&mut responses, LVS_1, |response| default_set(response).is_holding = false);
     edit_response(&mut responses, LVS_2, |response| {
-        response.eligible = false;
-        response.ineligible_reason = "eth0 has no carrier".into();
-        let status = response.status.as_mut().unwrap();
+        default_set(response).ineligible = Some(fault("eth0 has no carrier"));
+        let status = &mut response.status;
         status.foreign = vec!["tcp 192.0.2.9:25".into()];
         status.drift_repaired = 2;
         status.last_drift = "service tcp 192.168.3.100:80 was removed".into();
-        status.warnings = vec!["the table could not be read".into()];
+        response.warnings = vec![fault("the table could not be read")];
     });
 
     insta::assert_snapshot!(build_status(&fleet, &responses).warnings.join("\n"), @r"
@@ -277,13 +289,13 @@ fn vip_missing_on_holder_or_left_on_standby_is_reported() {
     let fleet = TestFleet::new();
     let mut responses = healthy_responses(&fleet);
     assert!(!build_status(&fleet, &responses).vips[0].silent);
-    edit_response(&mut responses, LVS_1, |response| response.vips_attached.clear());
+    edit_response(&mut responses, LVS_1, |response| response.served.clear());
     assert!(build_status(&fleet, &responses).vips[0].silent, "it holds, and has nothing");
     edit_response(&mut responses, LVS_1, |response| {
-        response.vips_attached = vec![ip(100).to_string()];
+        response.served = [ip(100)].into();
     });
     edit_response(&mut responses, LVS_2, |response| {
-        response.vips_attached = vec![ip(100).to_string()];
+        response.served = [ip(100)].into();
     });
     let status = build_status(&fleet, &responses);
     assert_eq!(status.vips[0].also_on, ["lvs-2"]);
@@ -298,10 +310,10 @@ fn director_with_different_health_results_produces_warning() {
     let missed = Differing { count: 1, first: "192.168.3.3:80: refused".into() };
     let health_view = HealthView { probed: 2, missed, ..HealthView::default() };
     edit_response(&mut responses, LVS_2, |response| {
-        response.opinion = Some((&HealthView::default()).into());
+        response.health = Some(HealthView::default());
     });
     assert_eq!(build_status(&fleet, &responses).warnings, [""; 0]);
-    edit_response(&mut responses, LVS_2, |response| response.opinion = Some((&health_view).into()));
+    edit_response(&mut responses, LVS_2, |response| response.health = Some(health_view.clone()));
     assert_eq!(
         build_status(&fleet, &responses).warnings,
         [
@@ -342,7 +354,7 @@ fn node_identity_comes_from_replicated_state_not_from_response() {
     let fleet = TestFleet::new();
     let mut responses = healthy_responses(&fleet);
     edit_response(&mut responses, WEB_1, |response| {
-        let status = response.status.as_mut().unwrap();
+        let status = &mut response.status;
         status.name = "lvs-1".into();
         status.id = 1;
         status.roles = vec!["director".into()];
@@ -385,8 +397,8 @@ fn holder_can_stop_unless_the_standby_awaits_an_advert_that_the_holder_sends() {
     };
     let mut responses = healthy_responses(&fleet);
     assert_eq!(stop_outage(&responses), "", "the standby awaits nothing");
-    edit_response(&mut responses, LVS_2, |it| it.awaiting_first_advert = vec![group.clone()]);
+    edit_response(&mut responses, LVS_2, |it| it.groups[&group].view.awaits_first_advert = true);
     assert_eq!(stop_outage(&responses), "", "the holder has not claimed the group");
-    edit_response(&mut responses, LVS_1, |it| it.claimed_groups = vec![group.clone()]);
+    edit_response(&mut responses, LVS_1, |it| it.groups[&group].is_claimed = true);
     assert!(stop_outage(&responses).contains("has not shown yet"));
 }

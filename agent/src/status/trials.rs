@@ -62,9 +62,8 @@ pub(super) fn add_problems(problems: &mut Vec<Problem>, evidence: Evidence<'_>) 
             problems.push(Problem::trouble(command, line).about_trial(true));
         }
         for (id, response) in successful_responses(responses) {
-            let obstacle = response.trials.get(name).map(|it| &it.obstacle);
-            let Some((director, obstacle)) = state.member(id).zip(obstacle) else { continue };
-            if !obstacle.is_empty() {
+            let obstacle = response.groups[name].trial.as_ref().and_then(|it| it.obstacle.as_ref());
+            if let Some((director, obstacle)) = state.member(id).zip(obstacle) {
                 let director = &director.name;
                 let effect = format!("{director} could not hold VIP group {name} after its trial");
                 let problem = Problem::of_fault(Severity::Trouble, director, obstacle, effect);

@@ -8,7 +8,6 @@ use lvsmesh_core::model::{AllowedDirectors, NodeId, Vip};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::{LEASE_AUTHORITY, Severity};
-use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
 use super::causes::Evidence;
@@ -16,8 +15,10 @@ use super::problems::{Problem, Topic};
 use super::routed_vips;
 use super::summary::join_names;
 use super::takeover::takeover_obstacle;
+use crate::fleet::reports::member_report::MemberReport;
 use crate::fleet::sets::held_sets::sets_without_voter;
 use crate::fleet::sets::set_holders::GroupReports;
+use crate::lease::Unleased;
 
 /// Returns the status of each VIP group, in the document's order, but with the groups on trial last.
 pub(super) fn statuses(
@@ -54,8 +55,8 @@ fn held_group_status(
     let node_name = |id: NodeId| state.member(id).map(|member| member.name.clone());
     let also_on = reports
         .iter()
-        .filter(|it| holder.is_none_or(|holder| holder.id != it.id) && it.has_group(vip))
-        .filter_map(|it| node_name(it.id));
+        .filter(|(id, it)| holder.is_none_or(|(holder, _)| holder != *id) && it.has_group(vip))
+        .filter_map(|(id, _)| node_name(id));
     let (set, external_priority) = (&vip.failover_set, reports.external_priority(&vip.name));
     let mut status = v1::VipStatus {
         name: vip.name.clone(),
@@ -70,27 +71,25 @@ fn held_group_status(
     let unserved_addresses = |report: &ClaimReport| {
         report.unserved_addresses(vip, has_other_master).iter().map(ToString::to_string).collect()
     };
-    let Some(holder) = holder else {
+    let Some((holder_id, holder)) = holder else {
         status.unserved_addresses = unserved_addresses(&ClaimReport::default());
         status.silent = !set.is_default() && external_priority.is_some();
-        status.advertised = set.is_default() && reports.iter().any(|it| it.response.hears_member);
+        status.advertised = set.is_default() && reports.iter().any(|(_, it)| it.hears_member);
         return status;
     };
-    let (response, fitness) = (holder.response, holder.response.fitness.as_ref());
-    status.holder = node_name(holder.id).unwrap_or_default();
-    status.disconnected = fitness.and_then(|it| it.connected.get(&vip.name)) == Some(&false);
+    let group = &holder.groups[&vip.name];
+    status.holder = node_name(holder_id).unwrap_or_default();
+    status.disconnected = group.fitness.is_disconnected();
     let report = ClaimReport {
         served: vip.addresses.iter().copied().filter(|it| holder.served.contains(it)).collect(),
-        has_claim: holder.claimed.contains(&vip.name),
-        is_unclaimable: holder.unclaimable(&vip.name).is_some(),
-        has_address_fault: fitness.is_some_and(|it| it.incomplete.contains_key(&vip.name))
-            || response.unserved_addresses.contains_key(&vip.name),
+        has_claim: group.is_claimed,
+        is_unclaimable: !group.fitness.can_claim(),
+        has_address_fault: group.address_fault(&vip.name).is_some(),
     };
     let progress = ClaimProgress::of(vip, &report, has_other_master);
     status.unserved_addresses = unserved_addresses(&report);
     status.silent = progress.is_silent();
-    let blocked =
-        response.blocked_groups.get(&vip.name).filter(|_| !reports.has_external_daemon(vip));
+    let blocked = group.blocked.as_ref().filter(|_| !reports.has_external_daemon(vip));
     let awaited = awaited_release(state, vip, reports).filter(|_| status.silent);
     // `--wait ready` waits until the reason is empty.
     status.unclaimed_reason = awaited
@@ -98,27 +97,26 @@ fn held_group_status(
         .or_else(|| blocked.cloned())
         .or_else(|| progress.awaited().map(str::to_owned))
         .unwrap_or_default();
-    status.gated = holder.gated.contains(&vip.name);
+    status.gated = group.is_gated;
     if !status.gated {
-        status.ungated_reason.clone_from(&response.ungated_reason);
+        status.ungated_reason.clone_from(&holder.ungated_reason);
     }
+    status.failback = holder.set(set).and_then(|it| it.failback.clone());
     if set.is_default() {
-        with_lease(status, response)
+        with_lease(status, holder)
     } else {
-        let failback = response.sets.get(set.as_str()).and_then(|it| it.failback.clone());
-        v1::VipStatus { authority: Policy::Vrrp.name().to_owned(), failback, ..status }
+        v1::VipStatus { authority: Policy::Vrrp.name().to_owned(), ..status }
     }
 }
 
 /// Adds the tenure of the default set's `holder`.
-fn with_lease(status: v1::VipStatus, holder: &SelfResponse) -> v1::VipStatus {
-    let is_leased = holder.unleased.is_empty();
+fn with_lease(status: v1::VipStatus, holder: &MemberReport) -> v1::VipStatus {
+    let is_leased = holder.unleased.is_none();
     v1::VipStatus {
         epoch: holder.epoch,
         lease_remaining_ms: holder.lease_remaining_ms,
         promise_ms: if is_leased { holder.promise_ms } else { 0 },
-        authority: if is_leased { LEASE_AUTHORITY.to_owned() } else { holder.unleased.clone() },
-        failback: holder.failback.clone(),
+        authority: holder.unleased.map_or(LEASE_AUTHORITY, Unleased::name).to_owned(),
         ..status
     }
 }
@@ -132,12 +130,12 @@ fn awaited_release(
 ) -> Option<(Option<String>, String)> {
     let set = &vip.failover_set;
     let holder = reports.holder(vip);
-    if holder.is_some_and(|it| it.has_group(vip)) {
+    if holder.is_some_and(|(_, it)| it.has_group(vip)) {
         return None;
     }
     // A lagging node explains a move to the default set only if it holds a named one.
     let holds_named_set = |id: &NodeId| {
-        reports.of_node(*id).is_some_and(|it| it.response.sets.values().any(|state| state.holding))
+        reports.of_node(*id).is_some_and(|it| it.held_sets().any(|set| !set.is_default()))
     };
     let lagging =
         reports.lagging_holder(state, vip).filter(|id| !set.is_default() || holds_named_set(id));
@@ -147,7 +145,8 @@ fn awaited_release(
         let reason = format!("{awaited} {name}, which has not applied revision {revision}");
         return Some((Some(name.clone()), reason));
     }
-    let is_awaited = holder?.response.sets.get(set.as_str())?.awaiting_groups.contains(&vip.name);
+    let (_, holder) = holder?;
+    let is_awaited = holder.groups[&vip.name].moving_to.as_ref() == Some(set);
     is_awaited
         .then(|| (None, format!("{awaited} the previous holder, which still advertises the group")))
 }

@@ -10,6 +10,7 @@ use lvsmesh_core::kernel_target::service_keys;
 use lvsmesh_core::model::{PoolIndex, PoolSource, Service, Vip};
 use lvsmesh_core::state::{HistoricalState, PastNode, PastServer, ServerCondition};
 use lvsmesh_core::stored_text::NodeFault;
+use lvsmesh_proto::internal::status::CauseKind;
 use lvsmesh_proto::internal::status::{DirectorState, RealServerState, Severity};
 use serde_json::{Value, json};
 
@@ -55,7 +56,10 @@ fn severity(event: &Event) -> Severity {
 
 /// A cause has no next step, because commands show the present.
 fn cause_json(event: &Event) -> Value {
+    let kind =
+        if !event.real_server.is_empty() { CauseKind::RealServers } else { CauseKind::Other };
     json!({
+        "kind": kind.name(),
         "weight": severity(event).name(),
         "what": event.to_string(),
         "consequences": [],

@@ -10,7 +10,7 @@ use super::posture::{Penalty, Posture};
 use super::reports::REPORT_TTL;
 use super::view::{FleetView, Hold, Move, NodeView, Route};
 use crate::failover::director_ranking::{
-    CONFIRM_DELAY, Criterion, Damping, Fitness, Programs, Score,
+    CONFIRM_DELAY, Criterion, Damping, Fitness, GroupFitness, Programs, Score,
 };
 use crate::model::NodeId;
 use crate::time::Mono;
@@ -153,12 +153,11 @@ impl Controller {
             None
         };
         let mut posture = Posture {
-            preemptive: view.preemptive,
+            is_decided: true,
             standby_position: view.standby_position(self.local_id),
             ..Posture::default()
         };
-        if view.preemptive && view.policy == Policy::Vrrp && view.directors.contains(&self.local_id)
-        {
+        if view.policy == Policy::Vrrp && view.directors.contains(&self.local_id) {
             let target = self.target_penalty(view, own_node, local.deaf);
             self.adjust_penalty(now, own_node, target, better.is_some());
             posture.penalty = self.advertised_penalty;
@@ -204,7 +203,7 @@ impl Controller {
         own_node: &NodeView,
         posture: &mut Posture,
     ) {
-        let reaches = |node: &NodeView, group: &String| node.fitness.connected.get(group).copied();
+        let reaches = |node: &NodeView, group: &String| node.fitness.groups[group].connected;
         let is_cut_off = view.arbitrated.iter().any(|group| {
             reaches(own_node, group) != Some(true)
                 && view.nodes.values().any(|node| reaches(node, group) == Some(true))
@@ -300,8 +299,10 @@ impl Controller {
         let adjustment =
             own_fitness.score.adjustment + i32::from(own_fitness.score.lowered.is_some());
         let best_score = self.last_penalty_and_best_score.get(&id).map(|(_, best)| best.clone());
+        let probed = own_fitness.groups.names_where(|group| group.connected.is_some());
+        let connected = GroupFitness { connected: Some(true), ..GroupFitness::default() };
         Fitness {
-            connected: own_fitness.connected.keys().map(|group| (group.clone(), true)).collect(),
+            groups: probed.map(|group| (group, connected.clone())).collect(),
             score: best_score.unwrap_or(Score { adjustment, ..Score::default() }),
             ..Fitness::default()
         }
@@ -379,13 +380,13 @@ impl Controller {
         }
         // The silence of the members forbids nothing: this node may be alone on the clients' side of a split.
         let mut own_node = own_node.clone();
-        own_node.fitness.reaches_members.clear();
+        own_node.fitness.groups.iter_mut().for_each(|(_, group)| group.reaches_members = None);
         // Under a lease and in a named set, all groups stay on one director.
         let no_better = holder.yielding
             || serves_less(&own_node, holder)
-            || !own_node.fitness.unclaimable.is_empty();
+            || !own_node.fitness.can_claim_all_groups();
         let takeover = |group: &String| {
-            let is_forbidden = no_better || holder.fitness.connected.get(group) == Some(&true);
+            let is_forbidden = no_better || holder.fitness.groups[group].connected == Some(true);
             if is_forbidden { Takeover::Forbidden } else { Takeover::IfAdvertsStop }
         };
         view.groups.iter().map(|group| (group.clone(), takeover(group))).collect()

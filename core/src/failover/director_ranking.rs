@@ -9,25 +9,19 @@ mod damping;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 pub(crate) use damping::{CONFIRM_DELAY, Damping};
 
 use crate::health::probes::HealthView;
-use crate::vrrp::no_quorum_fallback::Policy;
+use crate::model::ByGroup;
+use crate::node_fault;
+use crate::node_fault::NodeFault;
 
 /// A director's own assessment of its ability to serve.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fitness {
-    /// VIP groups that the director cannot claim, each with the reason.
-    pub unclaimable: BTreeMap<String, String>,
-    /// For each VIP group, whether the gateway or one of the `arbiters` answers on its interface. Absent if unknown.
-    pub connected: BTreeMap<String, bool>,
-    /// For each VIP group without a gateway or `arbiters`, whether another member answers on its interface. Absent if
-    /// the segment has fewer than two other members. Counts only for the ranking.
-    pub reaches_members: BTreeMap<String, bool>,
-    /// VIP groups for which the silence of the members does not count, because clients still reach this director.
-    pub has_clients: BTreeSet<String>,
+    pub groups: ByGroup<GroupFitness>,
     /// The combined result of the tracked items.
     pub programs: Programs,
     /// The number of failing tracked items, and the sum of their weights.
@@ -36,13 +30,46 @@ pub struct Fitness {
     pub real_servers: HealthView,
     /// The error, if the Raft log cannot be written.
     pub log: Option<String>,
-    /// VIP groups with some addresses that the kernel rejects, each with the reason.
-    pub incomplete: BTreeMap<String, String>,
     /// Whether an operator has drained the director.
     pub drained: bool,
     /// Whether a majority of the voters answers at their registered addresses. `Some(false)` only while spare paths
     /// stand in for those.
     pub reaches_voters: Option<bool>,
+}
+
+/// A director's ability to serve one VIP group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupFitness {
+    /// Why the director cannot claim the group.
+    pub unclaimable: Option<NodeFault>,
+    /// Why the kernel rejects some of the group's addresses.
+    pub incomplete: Option<NodeFault>,
+    /// Whether the gateway or one of the `arbiters` answers on the group's interface. `None` if unknown.
+    pub connected: Option<bool>,
+    /// Without a gateway or `arbiters`: whether another member answers on the group's interface. `None` if the segment
+    /// has fewer than two other members. Counts only for the ranking.
+    pub reaches_members: Option<bool>,
+    /// Whether the silence of the members does not count, because clients still reach this director.
+    pub has_clients: bool,
+}
+
+impl GroupFitness {
+    #[must_use]
+    pub const fn can_claim(&self) -> bool {
+        self.unclaimable.is_none()
+    }
+
+    /// Whether neither the gateway nor an arbiter answers.
+    #[must_use]
+    pub fn is_disconnected(&self) -> bool {
+        self.connected == Some(false)
+    }
+
+    /// Whether the members answer the `other` director, but not this one.
+    #[must_use]
+    pub fn is_cut_off_from_members(&self, other: &Self) -> bool {
+        (self.reaches_members, other.reaches_members) == (Some(false), Some(true))
+    }
 }
 
 /// The combined result of a director's tracked items.
@@ -53,8 +80,28 @@ pub enum Programs {
     Pass,
     /// None fails, but at least one has no result yet.
     Unknown,
-    /// A tracked item fails for this reason.
-    Fail(String),
+    /// A tracked item fails.
+    Fail(NodeFault),
+}
+
+impl Programs {
+    /// Returns the fault of the item that fails, if one does.
+    #[must_use]
+    pub const fn failure(&self) -> Option<&NodeFault> {
+        if let Self::Fail(fault) = self { Some(fault) } else { None }
+    }
+
+    /// Returns why the items do not all pass.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<NodeFault> {
+        match self {
+            Self::Pass => None,
+            Self::Unknown => {
+                Some(node_fault!(TrackedItemPending, "a tracked item has not passed yet"))
+            }
+            Self::Fail(fault) => Some(fault.clone()),
+        }
+    }
 }
 
 /// The score of a director's tracked programs, processes, files and links.
@@ -67,7 +114,7 @@ pub struct Score {
     /// The sum of the tracked items' weights that currently apply, which is added to the priority.
     pub adjustment: i32,
     /// The reason why `adjustment` is below its maximum.
-    pub lowered: Option<String>,
+    pub lowered: Option<NodeFault>,
 }
 
 impl Score {
@@ -79,14 +126,17 @@ impl Score {
 
     /// Returns why tracked items' weights rank this director below `other`, if they do. The weights must overcome any
     /// lead in `track.priority`, because priority alone never moves the VIPs.
-    fn weight_deficit_reason(&self, other: &Self) -> Option<String> {
+    fn weight_deficit_reason(&self, other: &Self) -> Option<NodeFault> {
         let overtaken = self
             .effective()
             .zip(other.effective())
             .is_none_or(|(own_priority, other_priority)| own_priority < other_priority);
         let reason = || {
             self.lowered.clone().unwrap_or_else(|| {
-                "the weights of its `track` entries give it a lower priority".to_owned()
+                node_fault!(
+                    LowerWeights,
+                    "the weights of its `track` entries give it a lower priority"
+                )
             })
         };
         (self.adjustment < other.adjustment && overtaken).then(reason)
@@ -119,22 +169,8 @@ pub enum Criterion {
 pub struct Deficit {
     /// The most important criterion in which the directors differ.
     pub criterion: Criterion,
-    /// One-line description of the worse director's fault.
-    pub reason: String,
-    /// Whether the worse director serves a VIP group whose arbiters answer neither it nor the better director. Such a
-    /// group can only be held under a lease.
-    pub needs_lease: bool,
-}
-
-impl Deficit {
-    /// Returns whether the holder releases its lease even if no successor can be elected. It does if it cannot serve a
-    /// VIP group and `policy` lets the other director take over without a lease.
-    #[must_use]
-    pub(crate) fn outweighs_lease(&self, policy: Policy) -> bool {
-        matches!(self.criterion, Criterion::AnyGroup | Criterion::Groups)
-            && !self.needs_lease
-            && policy == Policy::Vrrp
-    }
+    /// The worse director's fault.
+    pub reason: NodeFault,
 }
 
 impl Fitness {
@@ -150,9 +186,23 @@ impl Fitness {
     }
 
     pub(crate) fn serves_all_groups(&self) -> bool {
-        self.unclaimable.is_empty()
-            && self.incomplete.is_empty()
-            && self.connected.values().all(|connected| *connected)
+        self.groups
+            .values()
+            .all(|it| it.can_claim() && it.incomplete.is_none() && !it.is_disconnected())
+    }
+
+    /// Returns the VIP groups that this director cannot claim, each with the fault.
+    pub fn unclaimable(&self) -> impl Iterator<Item = (&String, &NodeFault)> {
+        self.groups.with(|group| group.unclaimable.as_ref())
+    }
+
+    #[must_use]
+    pub fn can_claim_all_groups(&self) -> bool {
+        self.groups.values().all(GroupFitness::can_claim)
+    }
+
+    fn incomplete(&self) -> impl Iterator<Item = &NodeFault> {
+        self.groups.values().filter_map(|group| group.incomplete.as_ref())
     }
 
     /// Returns why this director ranks below `other`, or `None` if it is at least as good. `group_count` is the number
@@ -192,65 +242,60 @@ impl Fitness {
             _ => None,
         };
         let cut_off = (self.reachability_vs_leader() < other.reachability_vs_leader()).then(|| {
-            let default_reason = || "it is cut off from most real servers".to_owned();
-            let summary = self.real_servers.describe().filter(|_| self.real_servers.is_cut_off());
-            summary.map_or_else(default_reason, |summary| format!("it {summary}"))
+            match self.real_servers.describe().filter(|_| self.real_servers.is_cut_off()) {
+                Some(summary) => node_fault!(CutOffFromRealServers(summary), "it {summary}"),
+                None => node_fault!(CutOffFromRealServers, "it is cut off from most real servers"),
+            }
         });
-        let needs_lease = self
-            .connected
-            .iter()
-            .any(|(group, connected)| !connected && !own_unserved.contains_key(group.as_str()));
         let less_complete = own_unserved.len() == other_unserved.len()
-            && self.incomplete.len() > other.incomplete.len();
-        let incomplete = self.incomplete.values().next().filter(|_| less_complete).cloned();
+            && self.incomplete().count() > other.incomplete().count();
+        let incomplete = self.incomplete().next().filter(|_| less_complete).cloned();
         let other_can_replace = !other.drained
             && other.programs != Programs::Unknown
             && other.reachability_vs_leader() >= self.reachability_vs_leader();
         let needs_spares = (self.reaches_voters, other.reaches_voters) == (Some(false), Some(true));
         let serves_none = own_unserved.len() >= group_count;
-        let drained = (self.drained && other_can_replace).then_some("it is drained");
-        let spares = needs_spares.then_some("it reaches the other voters only through spare paths");
+        let drained = (self.drained && other_can_replace).then(drained);
+        let spares = needs_spares.then(|| {
+            node_fault!(OnSparePaths, "it reaches the other voters only through spare paths")
+        });
         let deficits = [
             (Criterion::AnyGroup, unserved_reason.clone().filter(|_| serves_none)),
             (Criterion::Programs, failing),
             (Criterion::Groups, unserved_reason.or(incomplete)),
-            (Criterion::Drained, drained.map(str::to_owned)),
+            (Criterion::Drained, drained),
             (Criterion::Weights, weight_reason),
             (Criterion::RealServers, cut_off),
-            (Criterion::Log, self.log.clone().filter(|_| other.log.is_none())),
-            (Criterion::Voters, spares.map(str::to_owned)),
+            (Criterion::Log, self.log_fault().filter(|_| other.log.is_none())),
+            (Criterion::Voters, spares),
         ];
-        deficits.into_iter().find_map(|(criterion, reason)| {
-            Some(Deficit { criterion, reason: reason?, needs_lease })
-        })
+        deficits
+            .into_iter()
+            .find_map(|(criterion, reason)| Some(Deficit { criterion, reason: reason? }))
     }
 
     /// Returns the VIP groups that this director would not serve, each with the reason. An arbiter that does not answer
     /// counts only if it answers `other`, because it may be down itself.
-    fn unserved_groups(&self, other: &Self) -> BTreeMap<&str, String> {
-        let cut_off = self.connected.iter().filter(|(group, connected)| {
-            !**connected && other.connected.get(*group) == Some(&true)
-        });
-        let cut_off = cut_off.map(|(group, _)| (group.as_str(), disconnected(group)));
-        let unclaimable =
-            self.unclaimable.iter().map(|(group, reason)| (group.as_str(), reason.clone()));
-        let isolated = self
-            .groups_cut_off_from_members(other)
-            .filter(|(group, _)| !self.has_clients.contains(*group));
-        isolated.chain(cut_off).chain(unclaimable).collect()
+    fn unserved_groups(&self, other: &Self) -> BTreeMap<&String, NodeFault> {
+        let reason = |name: &str, group: &GroupFitness| {
+            if group.unclaimable.is_some() {
+                group.unclaimable.clone()
+            } else if group.is_disconnected() && other.groups[name].connected == Some(true) {
+                Some(disconnected(name))
+            } else {
+                let is_isolated = group.reaches_members == Some(false)
+                    && !group.has_clients
+                    && other.groups[name].reaches_members == Some(true);
+                is_isolated.then(|| no_member_answers(name))
+            }
+        };
+        self.groups.iter().filter_map(|(name, group)| Some((name, reason(name, group)?))).collect()
     }
 
-    /// Returns the VIP groups on whose segments the members answer `other` but not this director, each with the reason.
-    pub fn groups_cut_off_from_members<'a>(
-        &'a self,
-        other: &Self,
-    ) -> impl Iterator<Item = (&'a str, String)> {
-        let cut_off = self.reaches_members.iter().filter(|(group, reaches)| {
-            !**reaches && other.reaches_members.get(*group) == Some(&true)
-        });
-        cut_off.map(|(group, _)| {
-            (group.as_str(), format!("vips/{group}: no other member answers on its interface"))
-        })
+    /// Returns the error of the Raft log as a fault.
+    #[must_use]
+    pub fn log_fault(&self) -> Option<NodeFault> {
+        self.log.as_deref().map(log_fault)
     }
 
     /// Returns `Less` if this director is cut off from the real servers, and `Greater` if it finds that the leader is.
@@ -260,29 +305,37 @@ impl Fitness {
     }
 }
 
-/// Returns the fault message for a VIP group whose gateway and arbiters do not answer.
+/// Returns the fault of a VIP group whose gateway and arbiters do not answer.
 #[must_use]
-pub fn disconnected(group: &str) -> String {
-    format!("vips/{group}: neither the gateway nor an arbiter answers on its interface")
+pub fn disconnected(group: &str) -> NodeFault {
+    node_fault!(
+        NoUplink(group),
+        "vips/{group}: neither the gateway nor an arbiter answers on its interface"
+    )
 }
 
-/// Returns the best director in `others` (most preferred first) that outranks the holder and could take over.
-/// `quorum_writable` is whether a majority of voters can write their logs, which an election needs but the lease does
-/// not.
+/// Returns the fault of a VIP group on whose segment the members answer only other directors.
 #[must_use]
-pub fn successor<T>(
-    holder: &Fitness,
-    mut others: Vec<(T, Fitness)>,
-    group_count: usize,
-    quorum_writable: bool,
-    policy: Policy,
-) -> Option<(T, Deficit)> {
-    rank(&mut others, group_count);
-    others.into_iter().find_map(|(other, fitness)| {
-        let deficit = holder.deficit(&fitness, group_count)?;
-        let electable = quorum_writable && fitness.log.is_none();
-        (electable || deficit.outweighs_lease(policy)).then_some((other, deficit))
-    })
+pub fn no_member_answers(group: &str) -> NodeFault {
+    node_fault!(NoMemberAnswers(group), "vips/{group}: no other member answers on its interface")
+}
+
+/// Returns the fault of a Raft log that cannot be written because of `error`.
+#[must_use]
+pub fn log_fault(error: &str) -> NodeFault {
+    node_fault!(LogError(error), "{error}")
+}
+
+/// Returns the fault of a tracked item, or of a notify script, that fails for `reason`.
+#[must_use]
+pub fn item_fault(name: &str, reason: &str) -> NodeFault {
+    node_fault!(TrackedItem(name, reason), "{reason}")
+}
+
+/// Returns why a drained director is not ready.
+#[must_use]
+pub fn drained() -> NodeFault {
+    node_fault!(Drained, "it is drained")
 }
 
 /// Sorts directors from best to worst. Equally good directors keep their order.

@@ -1,10 +1,10 @@
 //! Rates a director to which a failover set could fail back.
 
 use super::outage::{Loss, Outage};
-use super::view::{FleetView, Hold, NodeView, TRACK_PENDING_REASON};
-use crate::failover::director_ranking::Programs;
+use super::view::{FleetView, Hold, NodeView};
 use crate::fleet::membership::missing_vote_reason;
 use crate::model::NodeId;
+use crate::node_fault::NodeFault;
 
 impl FleetView {
     /// Checks that director `target` is eligible, passes its tracked items, and would serve as well as `holder`.
@@ -17,16 +17,14 @@ impl FleetView {
         let Some((node, own)) = node.zip(self.nodes.get(&holder)) else {
             return Err(missing_vote_reason(self.voters.len()).to_owned());
         };
-        let fault = match &node.fitness.programs {
-            Programs::Fail(reason) => Some(reason.clone()),
-            Programs::Unknown => Some(TRACK_PENDING_REASON.to_owned()),
-            Programs::Pass => self.deficit(node, own).map(|it| it.reason),
-        };
-        let log_fault = node.fitness.log.clone().filter(|_| self.set.is_default());
+        let fault = node.fitness.programs.obstacle();
+        let fault = fault.or_else(|| self.deficit(node, own).map(|it| it.reason));
+        let log_fault = node.fitness.log_fault().filter(|_| self.set.is_default());
         // An obstacle, such as a lagging log, only postpones the failback.
         let node = &NodeView { obstacle: None, ..node.clone() };
         let outage = || self.outage_with_successor(node, own, Loss::Crash).map(describe);
-        log_fault.or_else(|| node.ineligible.clone()).or(fault).or_else(outage).map_or(Ok(()), Err)
+        let fault = log_fault.or_else(|| node.ineligible.clone()).or(fault);
+        fault.map(|it| it.sentence).or_else(outage).map_or(Ok(()), Err)
     }
 
     /// Returns what `target` has yet to show before `holder` fails back to it, which is what a stop needs. That does not
@@ -34,7 +32,9 @@ impl FleetView {
     #[must_use]
     pub fn missing_failback_evidence(&self, holder: NodeId, target: NodeId) -> Option<String> {
         let (node, own) = (self.nodes.get(&target)?, self.nodes.get(&holder)?);
-        let obstacle = node.obstacle.clone().filter(|_| node.obstacle != own.obstacle);
+        let is_shared =
+            |fault: &NodeFault| own.obstacle.as_ref().is_some_and(|it| it.id == fault.id);
+        let obstacle = node.obstacle.clone().filter(|fault| !is_shared(fault));
         let node = &NodeView { obstacle, ..node.clone() };
         self.outage_with_successor(node, own, Loss::Stop)
             .or_else(|| self.missing_evidence(node, own))
@@ -64,7 +64,7 @@ impl FleetView {
 /// Describes an outage as a fault of the successor.
 fn describe(outage: Outage) -> String {
     match outage {
-        Outage::Unfit(reason) => reason,
+        Outage::Unfit(fault) => fault.sentence,
         Outage::Unserved(group) | Outage::Untested(group) => {
             format!("it has not shown that it can serve VIP group {group} on its network")
         }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use super::director_ranking::GroupFitness;
 use super::view::{FleetView, Hold, Move, NodeView};
 use crate::failover::director_ranking::Criterion;
 use crate::model::NodeId;
@@ -81,9 +82,12 @@ impl NodeView {
     /// Whether the other directors should act on this report at once, given the `previous` one.
     #[must_use]
     pub fn is_urgent_after(&self, previous: &Self) -> bool {
+        let has_changed = |result: fn(&GroupFitness) -> Option<bool>| {
+            self.fitness.groups.with(result).ne(previous.fitness.groups.with(result))
+        };
         self.inquiry != previous.inquiry
-            || self.fitness.connected != previous.fitness.connected
-            || self.fitness.reaches_members != previous.fitness.reaches_members
+            || has_changed(|group| group.connected)
+            || has_changed(|group| group.reaches_members)
     }
 }
 

@@ -2,9 +2,11 @@
 
 use std::fmt;
 
-use super::view::{FleetView, Hold, NodeView, TRACK_PENDING_REASON};
+use super::view::{FleetView, Hold, NodeView};
 use crate::failover::director_ranking::{Criterion, Programs};
 use crate::model::{Document, NodeId, SetName};
+use crate::node_fault;
+use crate::node_fault::NodeFault;
 use crate::vrrp::no_quorum_fallback::Policy;
 
 /// The way in which a node is lost.
@@ -31,7 +33,7 @@ pub enum Outage {
     NoMajority,
     /// The best successor has this fault.
     #[error("the standby is not ready: {0}")]
-    Unfit(String),
+    Unfit(NodeFault),
     /// The node may hold the VIPs alongside another holder, and serve clients that the other cannot reach.
     #[error("it may be serving VIPs that the other directors cannot serve")]
     SecondHolder,
@@ -96,7 +98,7 @@ impl FleetView {
         let mut view_after = self.clone();
         view_after.nodes.remove(&lost);
         let fenced =
-            self.arbitrated.iter().any(|group| holder.fitness.connected.get(group) == Some(&false));
+            self.arbitrated.iter().any(|group| holder.fitness.groups[group].is_disconnected());
         let needs_no_election = !self.set.is_default();
         if needs_no_election && lost != holder_id {
             return (fenced && !view_after.hears_majority()).then_some(Outage::NoMajority);
@@ -152,16 +154,18 @@ impl FleetView {
         holder: &NodeView,
     ) -> Option<Outage> {
         let is_untested = |group: &&String| {
-            let awaits_result = successor.awaiting_first_probe.contains(*group)
-                || successor.awaiting_first_advert.contains(*group);
-            awaits_result
-                && successor.fitness.connected.get(*group) != Some(&true)
-                && !holder.fitness.unclaimable.contains_key(*group)
+            let view = successor.groups[group];
+            (view.awaits_first_probe || view.awaits_first_advert)
+                && successor.fitness.groups[group].connected != Some(true)
+                && holder.fitness.groups[group].can_claim()
         };
         let untested = self.groups.iter().find(is_untested).cloned().map(Outage::Untested);
-        let learning = self.groups.iter().find(|group| successor.learning.contains(*group));
+        let learning = self.groups.iter().find(|group| successor.groups[group].is_learning);
         let learning = learning.map(|group| {
-            Outage::Unfit(format!("it has not seen the holder answer for VIP group {group} yet"))
+            Outage::Unfit(node_fault!(
+                Learning(group),
+                "it has not seen the holder answer for VIP group {group} yet"
+            ))
         });
         untested.or(successor.is_waiting_to_vote.then_some(Outage::WaitingToVote)).or(learning)
     }
@@ -181,22 +185,20 @@ impl FleetView {
         holder: &NodeView,
         loss: Loss,
     ) -> Option<Outage> {
-        let (new, old) = (&successor.fitness, &holder.fitness);
         let is_lost = |group: &&String| {
-            let cut_off = match new.connected.get(*group) {
+            let (new, old) = (&successor.fitness.groups[group], &holder.fitness.groups[group]);
+            let cut_off = match new.connected {
                 Some(true) => false,
                 // A gateway that does not answer the holder either may itself be down.
-                Some(false) => loss == Loss::Stop || old.connected.get(*group) != Some(&false),
+                Some(false) => loss == Loss::Stop || !old.is_disconnected(),
                 None => {
-                    (successor.unadvertised.contains(*group) && !holder.yielding)
-                        || new.groups_cut_off_from_members(old).any(|(name, _)| name == *group)
-                        || old.has_clients.contains(*group)
+                    (successor.groups[group].is_unadvertised && !holder.yielding)
+                        || new.is_cut_off_from_members(old)
+                        || old.has_clients
                 }
             };
-            let incomplete =
-                new.incomplete.contains_key(*group) && !old.incomplete.contains_key(*group);
-            !old.unclaimable.contains_key(*group)
-                && (cut_off || incomplete || new.unclaimable.contains_key(*group))
+            let incomplete = new.incomplete.is_some() && old.incomplete.is_none();
+            old.can_claim() && (cut_off || incomplete || !new.can_claim())
         };
         if let Some(group) = self.groups.iter().find(is_lost) {
             return Some(Outage::Unserved(group.clone()));
@@ -206,8 +208,9 @@ impl FleetView {
             it.criterion == Criterion::Programs
                 || (it.criterion == Criterion::RealServers && loss == Loss::Stop)
         });
-        let pending = (loss == Loss::Stop && new.programs == Programs::Unknown)
-            .then(|| TRACK_PENDING_REASON.to_owned());
+        let programs = &successor.fitness.programs;
+        let pending =
+            programs.obstacle().filter(|_| loss == Loss::Stop && *programs == Programs::Unknown);
         deficit
             .map(|it| it.reason)
             .or(pending)

@@ -57,8 +57,8 @@ pub struct Posture {
     pub(super) preempts: Option<Penalty>,
     /// The takeover rule of each VIP group.
     pub(super) takeover: BTreeMap<String, Takeover>,
-    /// Whether all members send fitness reports, and preempt a faulty holder under `vrrp-fallback`.
-    pub(super) preemptive: bool,
+    /// Whether a controller has decided this posture. Before its first step, it cannot lower the priority.
+    pub(super) is_decided: bool,
     /// In a named failover set: how many standbys take over before this one.
     pub(crate) standby_position: Option<u8>,
     /// In a named failover set: whether the holder stays although its arbiters do not answer.
@@ -86,7 +86,7 @@ impl Posture {
     ) -> TakeoverPolicy {
         TakeoverPolicy {
             // A holder that receives nothing may keep advertising only if its standby can preempt it.
-            gateway_optional: self.preemptive
+            gateway_optional: self.is_decided
                 && (!has_arbiters || self.dead_arbiters.contains(group)),
             keeps_without_arbiter: self.keeps_without_arbiter,
             pair: voter_count == 2,

@@ -7,17 +7,18 @@ use crate::failover::director_ranking::{Criterion, Deficit, Programs, Score};
 use crate::health::probes::HealthView;
 use crate::kernel_target::set_directors;
 use crate::model::{NodeId, SetName};
+use crate::node_fault;
+use crate::node_fault::NodeFault;
 use crate::state::State;
 use crate::vrrp::no_quorum_fallback::Policy;
 
-const UNKNOWN_SET_REASON: &str = "it has not applied the revision that adds the failover set";
 const OUTDATED_REASON: &str = "its Raft log lacks the latest changes";
 
-/// A director's self-reported state in one named set. The default is a healthy standby.
+/// A director's self-reported state in one failover set. The default is a healthy standby.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SetReport {
     /// The reason why the director cannot hold the set.
-    pub ineligible: Option<String>,
+    pub ineligible: Option<NodeFault>,
     pub is_holding: bool,
     /// Whether the director holds the set only because it had one of the groups before that changed its set.
     pub is_interim: bool,
@@ -68,26 +69,13 @@ impl SetConfig {
 }
 
 impl NodeView {
-    fn forget_groups(&mut self, groups: &BTreeSet<&String>) {
-        let fitness = &mut self.fitness;
-        fitness.unclaimable.retain(|group, _| !groups.contains(group));
-        fitness.incomplete.retain(|group, _| !groups.contains(group));
-        fitness.connected.retain(|group, _| !groups.contains(group));
-        fitness.reaches_members.retain(|group, _| !groups.contains(group));
-        for names in [
-            &mut fitness.has_clients,
-            &mut self.unadvertised,
-            &mut self.awaiting_first_probe,
-            &mut self.awaiting_first_advert,
-        ] {
-            names.retain(|group| !groups.contains(group));
-        }
-    }
-
     /// Replaces the default set's state with that of a named set.
     fn describe_named_set(&mut self, set: &SetName) {
         let report = self.sets.get(set).cloned().unwrap_or_else(|| SetReport {
-            ineligible: Some(UNKNOWN_SET_REASON.to_owned()),
+            ineligible: Some(node_fault!(
+                UnknownSet,
+                "it has not applied the revision that adds the failover set"
+            )),
             ..SetReport::default()
         });
         self.ineligible = report.ineligible;
@@ -124,10 +112,11 @@ impl FleetView {
         mut nodes: BTreeMap<NodeId, NodeView>,
     ) -> Self {
         let document = state.document();
-        let other_groups =
+        let other_groups: BTreeSet<&String> =
             document.held().filter(|vip| vip.failover_set != *set).map(|vip| &vip.name).collect();
         for node in nodes.values_mut() {
-            node.forget_groups(&other_groups);
+            node.groups.retain(|name| !other_groups.contains(name));
+            node.fitness.groups.retain(|name| !other_groups.contains(name));
             if !set.is_default() {
                 node.describe_named_set(set);
             }
@@ -142,7 +131,6 @@ impl FleetView {
             groups: document.groups_in(set).map(|vip| vip.name.clone()).collect(),
             arbitrated: arbitrated.map(|vip| vip.name.clone()).collect(),
             policy: if set.is_default() { policy(state, voters) } else { Policy::Vrrp },
-            preemptive: true,
         }
     }
 
@@ -247,15 +235,15 @@ impl FleetView {
         let is_only_interim = self.holders().all(|(_, node)| is_interim(node));
         let (to, reason) = match established {
             Some((to, _)) if own.yielding || is_interim(own) => {
-                (*to, "it holds only some groups of the failover set")
+                (*to, node_fault!(PartialHolder, "it holds only some groups of the failover set"))
             }
-            None if is_only_interim => {
-                (candidates.first()?.0, "the failover set is new, and prefers another director")
-            }
+            None if is_only_interim => (
+                candidates.first()?.0,
+                node_fault!(InterimHolder, "the failover set is new, and prefers another director"),
+            ),
             Some(_) | None => return None,
         };
-        let deficit =
-            Deficit { criterion: Criterion::Groups, reason: reason.to_owned(), needs_lease: false };
+        let deficit = Deficit { criterion: Criterion::Groups, reason };
         (to != holder).then_some(Move { to, route: Route::Direct, deficit })
     }
 }

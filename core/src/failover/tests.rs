@@ -12,6 +12,7 @@ use super::*;
 use super::{Controllers, SetReport};
 use crate::failover::director_ranking::{Fitness, Programs};
 use crate::model::{NodeId, SetName};
+use crate::node_fault::NodeFault;
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::Policy;
 
@@ -21,11 +22,12 @@ const STANDBY: NodeId = NodeId(2);
 type Fault = fn(&mut NodeView);
 
 const HEALTHY: Fault = |_| {};
-const TRACK_FAILING: Fault = |node| node.fitness.programs = Programs::Fail("proxy".into());
+const TRACK_FAILING: Fault =
+    |node| node.fitness.programs = Programs::Fail(NodeFault::unclassified("proxy"));
 const DISK_FULL: Fault = |node| node.fitness.log = Some("full".into());
-const GATEWAY_SILENT: Fault = |node| node.fitness.connected = [("web".into(), false)].into();
-const AWAITING_PROBE: Fault = |node| node.awaiting_first_probe = ["web".into()].into();
-const AWAITING_ADVERT: Fault = |node| node.awaiting_first_advert = ["web".into()].into();
+const GATEWAY_SILENT: Fault = |node| node.fitness.groups["web"].connected = Some(false);
+const AWAITING_PROBE: Fault = |node| node.groups["web"].awaits_first_probe = true;
+const AWAITING_ADVERT: Fault = |node| node.groups["web"].awaits_first_advert = true;
 const WAITING_TO_VOTE: Fault = |node| node.is_waiting_to_vote = true;
 
 const fn at_ms(ms: u64) -> Mono {
@@ -43,7 +45,6 @@ fn pair_view(holder_fault: Fault, standby_fault: Fault) -> FleetView {
         directors: vec![HOLDER, STANDBY],
         groups: vec!["web".into()],
         policy: Policy::Vrrp,
-        preemptive: true,
         ..FleetView::default()
     }
 }
@@ -64,7 +65,7 @@ fn takeover_is_awaited_while_another_director_is_eligible_and_does_not_hold() {
     view.nodes.remove(&STANDBY);
     assert!(!view.awaits_takeover(HOLDER));
     assert!(
-        !pair_view(HEALTHY, |node| node.ineligible = Some("excluded".into()))
+        !pair_view(HEALTHY, |node| node.ineligible = Some(NodeFault::unclassified("excluded")))
             .awaits_takeover(HOLDER)
     );
 }
@@ -86,8 +87,7 @@ fn holder_lowers_its_priority_only_when_another_director_may_be_better() {
         let mut alone = pair_view(fault, HEALTHY);
         alone.nodes.remove(&STANDBY);
         assert_eq!(lowered_at_ms(&alone), expected);
-        assert_eq!(lowered_at_ms(&FleetView { policy: Policy::Strict, ..alone.clone() }), None);
-        assert_eq!(lowered_at_ms(&FleetView { preemptive: false, ..alone }), None);
+        assert_eq!(lowered_at_ms(&FleetView { policy: Policy::Strict, ..alone }), None);
     }
 }
 
@@ -127,7 +127,10 @@ fn a_stopping_director_does_not_preempt_its_successor() {
         })
     };
     assert_eq!(
-        (preempts_at_ms(HEALTHY), preempts_at_ms(|node| node.ineligible = Some("stopping".into()))),
+        (
+            preempts_at_ms(HEALTHY),
+            preempts_at_ms(|node| node.ineligible = Some(NodeFault::unclassified("stopping")))
+        ),
         (Some(2000), None)
     );
 }
@@ -150,9 +153,9 @@ fn stopping_the_holder_is_an_outage_while_its_standby_is_not_ready() {
         TRACK_FAILING,
         GATEWAY_SILENT,
         |node| node.fitness.programs = Programs::Unknown,
-        |node| node.unadvertised = ["web".into()].into(),
-        |node| node.fitness.incomplete = [("web".into(), "no IPv6".into())].into(),
-        |node| node.obstacle = Some("its log lags".into()),
+        |node| node.groups["web"].is_unadvertised = true,
+        |node| node.fitness.groups["web"].incomplete = Some(NodeFault::unclassified("no IPv6")),
+        |node| node.obstacle = Some(NodeFault::unclassified("its log lags")),
     ];
     for view in faults.map(|fault| pair_view(HEALTHY, fault)) {
         assert!(view.outage(HOLDER, Loss::Stop).is_some(), "{view:?}");
@@ -188,10 +191,10 @@ fn a_successor_without_evidence_blocks_a_stop_but_predicts_no_outage_after_a_cra
 fn a_stop_needs_no_advert_if_the_gateway_replies_or_the_holder_sends_none() {
     let gateway_replies: Fault = |node| {
         AWAITING_ADVERT(node);
-        node.fitness.connected = [("web".into(), true)].into();
+        node.fitness.groups["web"].connected = Some(true);
     };
     let unclaimable: Fault =
-        |node| node.fitness.unclaimable = [("web".into(), "no carrier".into())].into();
+        |node| node.fitness.groups["web"].unclaimable = Some(NodeFault::unclassified("no carrier"));
     let views = [pair_view(HEALTHY, gateway_replies), pair_view(unclaimable, AWAITING_ADVERT)];
     for view in views {
         assert_eq!(view.outage(HOLDER, Loss::Stop), None, "{view:?}");
@@ -236,8 +239,11 @@ fn no_quorum_policy_decides_whether_the_survivor_of_a_pair_holds() {
 
 #[test]
 fn worse_penalty_gives_a_lower_but_nonzero_advert_priority() {
-    let failing =
-        Fitness { programs: Programs::Fail(String::new()), drained: true, ..Fitness::default() };
+    let failing = Fitness {
+        programs: Programs::Fail(NodeFault::default()),
+        drained: true,
+        ..Fitness::default()
+    };
     for configured in 4..=254 {
         let [worst, least] = [Penalty::from_fitness(&failing, true), Penalty::MIN_NONZERO]
             .map(|it| it.priority(configured).unwrap());
@@ -358,7 +364,7 @@ fn failing_holder_of_a_named_set_starts_one_move_and_then_reports_a_lowered_prio
 
 #[test]
 fn failback_needs_the_evidence_that_a_stop_needs() {
-    let unadvertised: Fault = |node| node.unadvertised = ["web".into()].into();
+    let unadvertised: Fault = |node| node.groups["web"].is_unadvertised = true;
     let rate = |holder: Fault, standby: Fault| {
         let view = pair_view(holder, standby);
         (
@@ -369,7 +375,7 @@ fn failback_needs_the_evidence_that_a_stop_needs() {
     assert_eq!(rate(HEALTHY, HEALTHY), (true, true));
     assert_eq!(rate(HEALTHY, unadvertised), (false, false));
     assert_eq!(rate(GATEWAY_SILENT, GATEWAY_SILENT), (true, false));
-    let lacks_module: Fault = |node| node.obstacle = Some("no ip_vs_mh".into());
+    let lacks_module: Fault = |node| node.obstacle = Some(NodeFault::unclassified("no ip_vs_mh"));
     assert_eq!(rate(lacks_module, lacks_module), (true, true));
     for untested in [AWAITING_PROBE, AWAITING_ADVERT, WAITING_TO_VOTE, lacks_module] {
         assert_eq!(rate(HEALTHY, untested), (true, false), "the delay does not restart");
@@ -388,7 +394,7 @@ fn holder_of_a_named_set_stays_without_its_arbiter_unless_another_director_reach
         })
     };
     assert_eq!(
-        releases_at_ms(&arbitrated(|node| node.fitness.connected = [("web".into(), true)].into())),
+        releases_at_ms(&arbitrated(|node| node.fitness.groups["web"].connected = Some(true))),
         Some(1000)
     );
     let mut view = arbitrated(GATEWAY_SILENT);

@@ -6,7 +6,8 @@ use super::inquiry::Inquiry;
 use super::senders::SenderId;
 use super::sets::SetReport;
 use crate::failover::director_ranking::{Criterion, Deficit, Fitness, Programs, rank};
-use crate::model::{NodeId, SetName};
+use crate::model::{ByGroup, NodeId, SetName};
+use crate::node_fault::NodeFault;
 use crate::state::State;
 use crate::vrrp::no_quorum_fallback::Policy;
 
@@ -22,11 +23,24 @@ pub enum Hold {
     Leased,
 }
 
+/// What a node has yet to see of one VIP group. Unlike its fitness, this does not affect its rank.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GroupView {
+    /// Whether the group has multicast adverts, and the node has received none for three intervals.
+    pub is_unadvertised: bool,
+    /// Whether the node has not opened the group yet, or its gateway or arbiter probe has no result yet.
+    pub awaits_first_probe: bool,
+    /// Whether the node expects the group's adverts, but has neither received nor sent one yet.
+    pub awaits_first_advert: bool,
+    /// Whether the node is still finding out which addresses the holder serves.
+    pub is_learning: bool,
+}
+
 /// A node's self-reported state. The default is a healthy standby or witness.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeView {
     /// The reason why this director cannot hold the VIPs, even without a lease.
-    pub ineligible: Option<String>,
+    pub ineligible: Option<NodeFault>,
     pub fitness: Fitness,
     pub hold: Hold,
     /// Whether the node advertises, or would advertise, a lowered priority.
@@ -41,22 +55,15 @@ pub struct NodeView {
     pub unheard: BTreeSet<NodeId>,
     /// Voters that the node calls at their spare addresses. Only the node itself knows them.
     pub on_spares: BTreeSet<NodeId>,
-    /// VIP groups whose adverts the node does not receive.
-    pub unadvertised: BTreeSet<String>,
+    pub groups: ByGroup<GroupView>,
     /// The reason why the node would not serve the current document, such as a lagging log.
-    pub obstacle: Option<String>,
-    /// VIP groups that the node has not opened yet, or whose gateway or arbiter probe has no result yet.
-    pub awaiting_first_probe: BTreeSet<String>,
-    /// VIP groups whose adverts the node expects, but has not received yet.
-    pub awaiting_first_advert: BTreeSet<String>,
-    /// VIP groups for which the node is still finding out which addresses the holder serves.
-    pub learning: BTreeSet<String>,
+    pub obstacle: Option<NodeFault>,
     /// Whether the node has restarted, and neither votes nor campaigns yet.
     pub is_waiting_to_vote: bool,
     /// The document revision that the node has applied.
     pub revision: u64,
-    /// The node's state in each named failover set. The other fields describe the default set, except that those with
-    /// VIP groups list the groups of all sets.
+    /// The node's state in each named failover set. The other fields describe the set of the [`FleetView`].
+    /// Outside a view, they describe the default set, and `groups` has the groups of all sets.
     pub sets: BTreeMap<SetName, SetReport>,
     /// The node's MAC addresses and advert sources. `None` if it does not report them.
     pub senders: Option<BTreeSet<SenderId>>,
@@ -80,8 +87,6 @@ pub struct FleetView {
     pub arbitrated: BTreeSet<String>,
     /// The `no_quorum` policy.
     pub policy: Policy,
-    /// Whether standbys preempt a faulty holder under `vrrp-fallback`. Only the simulator turns that off.
-    pub preemptive: bool,
 }
 
 /// How Raft leadership reaches a successor.
@@ -253,12 +258,7 @@ impl FleetView {
                 let can_move = !is_partial_holder && self.can_hand_over(holder, to);
                 return can_move.then_some(Move { to, route: Route::Direct, deficit });
             }
-            if self.is_electable(to) {
-                return Some(Move { to, route: self.route(holder, to), deficit });
-            }
-            // Without preemption, a standby takes over a VIP only while no node has the lease.
-            let releases = !self.preemptive && deficit.outweighs_lease(self.policy);
-            releases.then_some(Move { to, route: Route::Election, deficit })
+            self.is_electable(to).then(|| Move { to, route: self.route(holder, to), deficit })
         })
     }
 
@@ -299,11 +299,12 @@ impl FleetView {
 
     /// Returns why a manual move from `leader` to `target` is refused: the VIPs would move back at once.
     #[must_use]
-    pub fn objection(&self, leader: NodeId, target: NodeId) -> Option<String> {
+    pub fn objection(&self, leader: NodeId, target: NodeId) -> Option<NodeFault> {
         let (own, other) = (self.nodes.get(&leader)?, self.nodes.get(&target)?);
         match (&own.fitness.programs, &other.fitness.programs) {
-            (Programs::Pass, Programs::Fail(reason)) => Some(reason.clone()),
-            (Programs::Pass, Programs::Unknown) => Some(TRACK_PENDING_REASON.to_owned()),
+            (Programs::Pass, programs @ (Programs::Fail(_) | Programs::Unknown)) => {
+                programs.obstacle()
+            }
             // Allow a move despite unreachable real servers, because the operator may expect them to become reachable.
             _ => self
                 .deficit(other, own)
@@ -312,5 +313,3 @@ impl FleetView {
         }
     }
 }
-
-pub(super) const TRACK_PENDING_REASON: &str = "a tracked item has not passed yet";

@@ -15,11 +15,12 @@ pub use observed::{OwnClaims, silent_groups};
 
 use crate::command::{Announcement, Export, Route};
 use crate::failover::FleetView;
-use crate::failover::director_ranking::{Fitness, Programs};
+use crate::failover::director_ranking::{Fitness, GroupFitness};
 use crate::health::data_path::Fault;
 use crate::kernel_diff::ServiceKey;
 use crate::kernel_target::{RealServerView, ServiceView};
 use crate::model::{Document, NodeId, SetName, Vip, keyword_enum};
+use crate::node_fault::NodeFault;
 use crate::routed_vips::directors;
 use crate::state::State;
 
@@ -446,25 +447,27 @@ pub struct Holder {
 impl Holder {
     /// Collects the problems of the holder `id` from the fleet view and the holder's `fitness`.
     #[must_use]
-    pub fn of(view: &FleetView, id: NodeId, fitness: Fitness) -> Self {
+    pub fn of(view: &FleetView, id: NodeId, fitness: &Fitness) -> Self {
         let others = view.directors.iter().filter(|it| **it != id);
         let standbys: Vec<_> = others.filter_map(|it| view.nodes.get(it)).collect();
         let misses_adverts = |group: &&String| {
             !standbys.is_empty()
-                && !fitness.connected.contains_key(*group)
-                && standbys.iter().all(|standby| standby.unadvertised.contains(*group))
+                && fitness.groups[group].connected.is_none()
+                && standbys.iter().all(|standby| standby.groups[group].is_unadvertised)
         };
-        let disconnected = fitness.connected.iter().filter(|(_, up)| !**up);
+        let reasons = |fault: fn(&GroupFitness) -> Option<&NodeFault>| {
+            fitness.groups.with(fault).map(|(group, it)| (group.clone(), it.to_string())).collect()
+        };
         Self {
             unadvertised: view.groups.iter().filter(misses_adverts).cloned().collect(),
-            disconnected: disconnected.map(|(group, _)| group.clone()).collect(),
-            unclaimable: fitness.unclaimable,
-            incomplete: fitness.incomplete,
-            failing: if let Programs::Fail(reason) = fitness.programs {
-                Some(reason)
-            } else {
-                None
-            },
+            disconnected: fitness
+                .groups
+                .names_where(GroupFitness::is_disconnected)
+                .cloned()
+                .collect(),
+            unclaimable: reasons(|group| group.unclaimable.as_ref()),
+            incomplete: reasons(|group| group.incomplete.as_ref()),
+            failing: fitness.programs.failure().map(ToString::to_string),
             ..Self::default()
         }
     }

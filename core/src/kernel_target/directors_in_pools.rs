@@ -13,6 +13,8 @@ use super::real_server_setup::plan_real_server_config;
 use crate::kernel_diff::ipvs_settings::BACKUP_ONLY;
 use crate::kernel_diff::{Address, Method, NodePlan, RealServerConfig, Sysctl, Want};
 use crate::model::{Document, Member, RealServer, Service, Vip};
+use crate::node_fault;
+use crate::node_fault::NodeFault;
 use crate::state::State;
 
 /// Whether directors can forward packets to each other. A sole director without the role needs no configuration, so its
@@ -46,12 +48,11 @@ pub(super) fn must_not_receive_sync(document: &Document, config: &RealServerConf
 
 /// Returns a warning if the director with this `plan` gets no synchronized connections because it is a real server.
 #[must_use]
-pub fn paused_sync_warning(document: &Document, plan: &NodePlan) -> Option<String> {
+pub fn paused_sync_warning(document: &Document, plan: &NodePlan) -> Option<NodeFault> {
     plan.director.globals.daemon.as_ref()?;
     must_not_receive_sync(document, &plan.real_server).then(|| {
-        "fleet.ipvs.sync: this director is also a real server, so with named failover sets it receives no \
-         connections, and they may break when it takes over; remove it from the pool, or remove `sync`"
-            .to_owned()
+        node_fault!(SyncPaused, "fleet.ipvs.sync: this director is also a real server, so with named failover sets it receives no \
+         connections, and they may break when it takes over; remove it from the pool, or remove `sync`")
     })
 }
 
@@ -94,7 +95,7 @@ pub fn undeclared_address_faults(
     plan: &NodePlan,
     holdings: &Holdings,
     local_addresses: &BTreeSet<Address>,
-) -> Vec<String> {
+) -> Vec<NodeFault> {
     let backup_only = Sysctl(BACKUP_ONLY.to_owned());
     let forwards_nothing = plan.director.globals.daemon.is_some()
         && plan.director.sysctls.get(&backup_only) == Some(&Want::Exactly(1));
@@ -118,7 +119,8 @@ pub fn undeclared_address_faults(
         }
     }
     let faults = looping.into_iter().map(|address| {
-        format!(
+        node_fault!(
+            ForwardingLoop(address),
             "real server {address} is this director, so packets loop between the directors; if this lasts, add the \
              address to `addresses` in agent.toml and rejoin with `lvs-agent join --replace`"
         )

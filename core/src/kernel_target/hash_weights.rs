@@ -7,6 +7,8 @@
 use std::cmp::Reverse;
 
 use crate::model::{Connections, PoolIndex, Scheduler, Service};
+use crate::node_fault;
+use crate::node_fault::NodeFault;
 use crate::state::State;
 
 /// The most real servers that the kernel accepts, which is one for each slot. With more, it silently keeps its last
@@ -108,7 +110,7 @@ fn apportion(weights: &[u32], mut total: u64, mut round: u64) -> Vec<u32> {
 
 /// Returns a warning for each pool that has grown too large for `mh`.
 #[must_use]
-pub fn outgrown_hash_warnings(state: &State) -> Vec<String> {
+pub fn outgrown_hash_warnings(state: &State) -> Vec<NodeFault> {
     let document = state.document();
     let pools = PoolIndex::new(document);
     let hashed = document.services.iter().filter(|it| it.scheduler == Scheduler::Mh);
@@ -123,10 +125,12 @@ pub fn outgrown_hash_warnings(state: &State) -> Vec<String> {
         } else {
             return None;
         };
-        Some(format!(
+        Some(node_fault!(
+            PoolOutgrowsHash(service.pool, service.name, count),
             "pools/{}: {count} real servers are more than {limit}; set `fleet.ipvs.sync`, and run \
              `lvsctl service set {} scheduler=wlc`",
-            service.pool, service.name
+            service.pool,
+            service.name
         ))
     };
     hashed.filter_map(warning).collect()

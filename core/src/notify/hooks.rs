@@ -54,9 +54,10 @@ impl Notice {
 }
 
 /// Whether this node has a VIP group's addresses and routes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Claim {
     /// The node has neither the addresses nor the routes.
+    #[default]
     Released,
     /// The node is probing for the addresses, or the routes do not match the claim yet.
     Pending,

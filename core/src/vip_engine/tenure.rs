@@ -9,6 +9,8 @@ use super::holder_signs::HolderSign;
 use super::input::Input;
 use crate::lease::{self, GrowthCause, Loss, Message, Phase, Profile, Span, Standing, Timing};
 use crate::model::SetName;
+use crate::node_fault;
+use crate::node_fault::NodeFault;
 use crate::time::Mono;
 use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
 
@@ -117,7 +119,7 @@ impl Engine {
 
     /// Returns a warning if the lease of VIPs keeps expiring. `timing` is this node's.
     #[must_use]
-    pub fn expiry_warning(&self, now: Mono, timing: &Timing) -> Option<String> {
+    pub fn expiry_warning(&self, now: Mono, timing: &Timing) -> Option<NodeFault> {
         self.tenure.expired_at[0].filter(|at| now.since(*at) < EXPIRY_WINDOW)?;
         self.default_groups().next()?;
         let longest = timing.adaptive_limits(self.settings.voters.len());
@@ -132,7 +134,8 @@ impl Engine {
             }
             None => "no `beat.profile` tolerates longer delays".to_owned(),
         };
-        Some(format!(
+        Some(node_fault!(
+            LeaseExpiring(slower.map_or("", Profile::name)),
             "its lease has expired three times in five minutes, as it does under congestion or overload; {advice}; \
              {REALTIME_ADVICE}"
         ))

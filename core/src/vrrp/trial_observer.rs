@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::model::{Peers, Vip};
+use crate::node_fault::NodeFault;
 use crate::packet::arp::Mac;
 use crate::time::Mono;
 use crate::vip_engine::{Packet, ReceivedAdvert};
@@ -38,7 +39,7 @@ pub enum Server {
     Router(IpAddr),
     /// A host that answers for an address, although no adverts arrive.
     Host(Mac),
-    Nobody,
+    Unserved,
     /// This director cannot find out. Holds the reason.
     Unknown(String),
 }
@@ -52,14 +53,14 @@ pub struct Observation {
     /// Why that master cannot accept the fleet's adverts.
     pub advert_rejection: Option<String>,
     /// Why this director cannot use the group's interface.
-    pub interface_fault: Option<String>,
+    pub interface_fault: Option<NodeFault>,
 }
 
 /// The state of a group's interface on this machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InterfaceState {
     /// Why packets cannot be sent or received on it.
-    pub fault: Option<String>,
+    pub fault: Option<NodeFault>,
     /// Whether it has one of the group's addresses.
     pub has_address: bool,
 }
@@ -234,7 +235,7 @@ impl Group {
 
     fn server(&self, now: Mono) -> Server {
         if let Some(fault) = &self.interface.fault {
-            return Server::Unknown(fault.clone());
+            return Server::Unknown(fault.to_string());
         }
         if self.interface.has_address {
             return Server::ThisMachine;
@@ -245,7 +246,7 @@ impl Group {
         if probed_address(&self.vip).is_some() {
             // The last probe has not had time for an answer yet.
             return match self.probes.sent > PROBE_COUNT {
-                true => Server::Nobody,
+                true => Server::Unserved,
                 false => self.probes.answered_by.map_or(Server::Pending, Server::Host),
             };
         }

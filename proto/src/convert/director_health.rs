@@ -1,7 +1,9 @@
 //! Conversions for a director's health check results and fitness.
 
-use lvsmesh_core::failover::director_ranking::{Fitness, Programs, Score};
+use lvsmesh_core::failover::director_ranking::{Fitness, GroupFitness, Programs, Score};
 use lvsmesh_core::health::probes::{Differing, HealthView};
+use lvsmesh_core::model::ByGroup;
+use lvsmesh_core::node_fault::NodeFault;
 
 use super::saturating_u32;
 use crate::internal::v1 as internal;
@@ -34,47 +36,47 @@ impl From<internal::Opinion> for HealthView {
     }
 }
 
-impl From<&internal::SelfResponse> for Fitness {
-    fn from(response: &internal::SelfResponse) -> Self {
-        let mut fitness = Self::from(response.fitness.clone().unwrap_or_default());
-        if fitness.programs == Programs::Pass && !response.doubt.is_empty() {
-            fitness.programs = Programs::Fail(response.doubt.clone());
-        }
-        let opinion = response.set_opinions.get("").or(response.opinion.as_ref());
-        Self { real_servers: opinion.cloned().map(HealthView::from).unwrap_or_default(), ..fitness }
-    }
-}
-
+/// Has only the sentences of the faults.
 impl From<Fitness> for internal::Fitness {
     fn from(fitness: Fitness) -> Self {
+        let groups = &fitness.groups;
+        let sentence = |(group, fault): (&String, &NodeFault)| (group.clone(), fault.to_string());
+        let result = |(group, answers): (&String, bool)| (group.clone(), answers);
         Self {
-            unclaimable: fitness.unclaimable.into_iter().collect(),
-            incomplete: fitness.incomplete.into_iter().collect(),
-            connected: fitness.connected.into_iter().collect(),
-            reaches_members: fitness.reaches_members.into_iter().collect(),
-            has_clients: fitness.has_clients.into_iter().collect(),
+            unclaimable: fitness.unclaimable().map(sentence).collect(),
+            incomplete: groups.with(|it| it.incomplete.as_ref()).map(sentence).collect(),
+            connected: groups.with(|it| it.connected).map(result).collect(),
+            reaches_members: groups.with(|it| it.reaches_members).map(result).collect(),
+            has_clients: groups.names_where(|it| it.has_clients).cloned().collect(),
             starting: fitness.programs == Programs::Unknown,
             log: fitness.log,
             reaches_voters: fitness.reaches_voters,
             failing: fitness.score.failing,
             priority: fitness.score.priority.map_or(0, u32::from),
             adjustment: fitness.score.adjustment,
-            lowered: fitness.score.lowered,
+            lowered: fitness.score.lowered.map(|fault| fault.sentence),
             drained: fitness.drained,
         }
     }
 }
 
-/// Leaves the failing tracked items and the health check results unset, because the enclosing message has them.
+/// Leaves the faults of the groups and of the tracked items unset, and also the health check results, because the
+/// enclosing message has them.
 impl From<internal::Fitness> for Fitness {
     fn from(fitness: internal::Fitness) -> Self {
+        let mut groups = ByGroup::<GroupFitness>::default();
+        for (group, answers) in fitness.connected {
+            groups[group].connected = Some(answers);
+        }
+        for (group, answers) in fitness.reaches_members {
+            groups[group].reaches_members = Some(answers);
+        }
+        for group in fitness.has_clients {
+            groups[group].has_clients = true;
+        }
         Self {
+            groups,
             drained: fitness.drained,
-            incomplete: fitness.incomplete.into_iter().collect(),
-            unclaimable: fitness.unclaimable.into_iter().collect(),
-            connected: fitness.connected.into_iter().collect(),
-            reaches_members: fitness.reaches_members.into_iter().collect(),
-            has_clients: fitness.has_clients.into_iter().collect(),
             programs: if fitness.starting { Programs::Unknown } else { Programs::Pass },
             real_servers: HealthView::default(),
             log: fitness.log,
@@ -83,7 +85,7 @@ impl From<internal::Fitness> for Fitness {
                 failing: fitness.failing,
                 priority: u8::try_from(fitness.priority).ok().filter(|priority| *priority > 0),
                 adjustment: fitness.adjustment.clamp(-1 << 20, 1 << 20),
-                lowered: fitness.lowered,
+                lowered: fitness.lowered.map(NodeFault::unclassified),
             },
         }
     }

@@ -35,6 +35,24 @@ keyword_enum!(
 );
 
 keyword_enum!(
+    /// What a cause in the status is about.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum CauseKind {
+        Unreachable = "unreachable",
+        /// An unreachable node is still running.
+        Split = "split",
+        SeveralHolders = "several-holders",
+        BrokenLinks = "broken-links",
+        TrackedItem = "tracked-item",
+        Drained = "drained",
+        NodeFault = "node-fault",
+        RealServers = "real-servers",
+        RecentChange = "recent-change",
+        Other = "other",
+    }
+);
+
+keyword_enum!(
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub enum RealServerState {
         Serving = "serves",

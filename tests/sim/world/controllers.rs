@@ -7,6 +7,7 @@ use lvsmesh_agent::controllers::election_priority::{priority, unleased_holder_pr
 use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::raft::node::NodeInput;
 use lvsmesh_core::command::Command;
+use lvsmesh_core::failover::GroupView;
 use lvsmesh_core::failover::director_ranking::Fitness;
 use lvsmesh_core::failover::failback::{self, Observation, Verdict};
 use lvsmesh_core::failover::{Controllers, PeerSenders, SenderId};
@@ -17,8 +18,10 @@ use lvsmesh_core::failover::{
 use lvsmesh_core::fleet::peer_paths::PeerPaths;
 use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::{Failback, NodeId, SetName};
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::time::nanos;
 use lvsmesh_core::vip_engine::{Group, GroupId, GroupState, Input as EngineInput};
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use raft::Storage as _;
 
 use super::evidence::TRACK_INTERVAL;
@@ -101,12 +104,14 @@ impl World {
         let view = FleetView::new(state, &self.raft_status(node).voters, nodes);
         FleetView {
             groups: (0..NETWORK_COUNT).map(|network| network.to_string()).collect(),
-            policy: if self.segments.follows_state {
+            // Under this policy, a controller neither lowers its priority nor preempts.
+            policy: if self.is_rule_disabled(DisabledRule::Preemption) {
+                Policy::Sticky
+            } else if self.segments.follows_state {
                 view.policy
             } else {
                 self.liveness_state().site.policy
             },
-            preemptive: !self.is_rule_disabled(DisabledRule::Preemption),
             ..view
         }
     }
@@ -152,8 +157,8 @@ impl World {
         };
         let yielding = engine.default_groups().any(|group| group.state() == GroupState::Yielding);
         let rival = engine.default_groups().filter_map(|group| group.rival(local)).max();
-        let learning =
-            engine.groups().filter(|it| it.is_learning()).map(|it| it.vip().name.clone()).collect();
+        let view = |it: &Group| GroupView { is_learning: it.is_learning(), ..GroupView::default() };
+        let groups = engine.groups().map(|it| (&it.vip().name, view(it))).collect();
         let reaches_voters = self.peer_paths(node).and_then(|it| it.reaches_voters(local));
         let spares = self.peer_paths(node).map(PeerPaths::chosen_spares).unwrap_or_default();
         let mut fitness = Fitness { log: log_error, reaches_voters, ..Fitness::default() };
@@ -163,7 +168,7 @@ impl World {
         {
             if link.is_none() || engine.group(GroupId(*group)).is_some_and(Group::is_vetoed_locally)
             {
-                fitness.unclaimable.insert(group.to_string(), String::new());
+                fitness.groups[group.to_string()].unclaimable = Some(NodeFault::default());
             }
         }
         let senders =
@@ -173,17 +178,17 @@ impl World {
             if site.can_receive(node, network) {
                 *last_received_at = now;
             }
-            fitness.unclaimable.extend(
-                (!site.has_carrier(node, network)).then(|| (network.to_string(), String::new())),
-            );
+            if !site.has_carrier(node, network) {
+                fitness.groups[network.to_string()].unclaimable = Some(NodeFault::default());
+            }
         }
         reachable.into_iter().for_each(|other| failover.peer_reached_at[other] = now);
         failover.reports.expire(local);
         let own_view = NodeView {
-            ineligible: (fitness.unclaimable.len() == NETWORK_COUNT).then(String::new),
+            ineligible: (fitness.unclaimable().count() == NETWORK_COUNT).then(NodeFault::default),
             hold: if has_lease { Hold::Leased } else { unleased },
             yielding,
-            learning,
+            groups,
             unreachable: voters
                 .iter()
                 .copied()
@@ -220,14 +225,14 @@ impl World {
             .collect();
         let inquiry = self.inquire(node, &mut own_view.fitness, others);
         if (self.is_rule_disabled(DisabledRule::Containment)
-            && !own_view.fitness.unclaimable.is_empty())
+            && !own_view.fitness.can_claim_all_groups())
             || (self.is_rule_disabled(DisabledRule::Comparison) && !own_view.fitness.is_flawless())
         {
-            own_view.ineligible = Some(String::new());
+            own_view.ineligible = Some(NodeFault::default());
         }
         let eligible = own_view.ineligible.is_none();
         if self.tasks_mut(node).failover.stopping {
-            own_view.ineligible = Some(String::new());
+            own_view.ineligible = Some(NodeFault::default());
         }
         self.observe_named_sets(node, &mut own_view);
         own_view.set_inquiry(inquiry);
@@ -258,7 +263,7 @@ impl World {
         self.queue_raft_input(node, NodeInput::SetPriority(raft_priority));
         let controllers = &self.tasks_mut(node).failover.controllers;
         controllers.update_report(&mut own_view);
-        own_view.obstacle = controllers.is_lagging().then(String::new);
+        own_view.obstacle = controllers.is_lagging().then(NodeFault::default);
         self.send_reports(node, &(id, now.0, own_view.clone()), &views[&SetName::DEFAULT]);
         self.tasks_mut(node).failover.status = own_view;
         views
@@ -334,11 +339,11 @@ impl World {
     }
 
     fn report_networks_to_engine(&mut self, node: usize, own_view: &NodeView) {
-        let down_groups = &own_view.fitness.unclaimable;
-        if *down_groups != self.tasks_mut(node).failover.status.fitness.unclaimable {
+        let down_groups = || own_view.fitness.unclaimable();
+        if down_groups().ne(self.tasks_mut(node).failover.status.fitness.unclaimable()) {
             self.queue_engine_input(
                 node,
-                EngineInput::DownGroups(down_groups.keys().cloned().collect()),
+                EngineInput::DownGroups(down_groups().map(|(name, _)| name.clone()).collect()),
             );
         }
         // Clients keep sending.

@@ -8,6 +8,7 @@ use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
 use lvsmesh_core::failover::{
     Inquiries, Inquiry, ItemInquiries, ItemRecord, Neighbours, PROBE_INTERVAL, Traffic, Uplink,
 };
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::time::nanos;
 use lvsmesh_core::vip_engine::Input;
 
@@ -236,16 +237,17 @@ impl World {
         let timing = (TRACK_INTERVAL, self.engine(node).lease().span().promise);
         let evidence = &mut self.tasks_mut(node).evidence;
         if evidence.is_item_failing {
-            fitness.programs = Programs::Fail(String::new());
+            fitness.programs = Programs::Fail(NodeFault::default());
         }
         let items = BTreeMap::from([("app".to_owned(), evidence.item)]);
         let mut inquiry = evidence.item_inquiries.step(local, timing, &items, &others);
         evidence.others = others;
-        let results =
-            if has_gateway { &mut fitness.connected } else { &mut fitness.reaches_members };
         for (network, uplink) in evidence.uplinks.iter().enumerate() {
-            results.extend(uplink.is_connected().map(|it| (network.to_string(), it)));
-            fitness.has_clients.extend(uplink.has_clients().then(|| network.to_string()));
+            let group = &mut fitness.groups[network.to_string()];
+            let result =
+                if has_gateway { &mut group.connected } else { &mut group.reaches_members };
+            *result = uplink.is_connected();
+            group.has_clients = uplink.has_clients();
             inquiry.merge(uplink.inquiry());
         }
         if self.has_confirmations { inquiry } else { Inquiry::default() }

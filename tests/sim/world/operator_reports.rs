@@ -159,7 +159,9 @@ impl World {
             id,
             holds_default_set: self.has_lease(node),
             served: self.served_addresses(node),
-            unclaimable: own_report.map(|it| it.fitness.unclaimable.clone()).unwrap_or_default(),
+            unclaimable: (own_report.into_iter().flat_map(|it| it.fitness.unclaimable()))
+                .map(|(group, fault)| (group.clone(), fault.to_string()))
+                .collect(),
             ..OwnClaims::default()
         };
         if is_naive && !own.holds_default_set {

@@ -9,12 +9,14 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use lvsmesh_core::failover::director_ranking::GroupFitness;
 use lvsmesh_core::failover::director_ranking::Programs;
 use lvsmesh_core::failover::failback::{Machine, Observation, Verdict};
 use lvsmesh_core::failover::{FleetView, NodeView};
 use lvsmesh_core::failover::{SetConfig, SetReport};
 use lvsmesh_core::kernel_target::preferred_directors_in;
 use lvsmesh_core::model::{Failback, NodeId, SetName, Vip};
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::state::State;
 use lvsmesh_core::vip_engine::{Group, GroupEffect, GroupId, Heartbeat, Input, MoveError, Tenure};
 
@@ -179,23 +181,22 @@ impl World {
             for group in layout.groups.clone() {
                 let (name, network, fitness) =
                     (group.to_string(), network_of(group).to_string(), &mut view.fitness);
-                let connected = fitness.connected.get(&network).map(|it| (name.clone(), *it));
-                fitness.connected.extend(connected);
-                if fitness.unclaimable.contains_key(&network) {
-                    fitness.unclaimable.insert(name.clone(), String::new());
-                }
+                let GroupFitness { connected, unclaimable, .. } = fitness.groups[&network].clone();
+                let record = &mut fitness.groups[&name];
+                record.connected = connected;
+                record.unclaimable = unclaimable;
                 let engine_group = self.engine(node).group(GroupId(group));
                 if engine_group.is_some_and(Group::awaits_first_advert) {
-                    view.awaiting_first_advert.insert(name.clone());
+                    view.groups[&name].awaits_first_advert = true;
                 }
                 if engine_group.is_some_and(|it| it.is_missing_adverts(self.local_time(node))) {
-                    view.unadvertised.insert(name);
+                    view.groups[name].is_unadvertised = true;
                 }
             }
             let is_eligible = layout
                 .groups
                 .clone()
-                .any(|group| !view.fitness.unclaimable.contains_key(&group.to_string()));
+                .any(|group| view.fitness.groups[group.to_string()].can_claim());
             if std::mem::replace(&mut self.set_tasks(node, &layout.name).is_eligible, is_eligible)
                 != is_eligible
             {
@@ -205,12 +206,12 @@ impl World {
             let status = status.map(|(_, status)| status).unwrap_or_default();
             let report = SetReport {
                 ineligible: (!is_eligible || self.tasks_mut(node).failover.stopping)
-                    .then(String::new),
+                    .then(NodeFault::default),
                 is_holding: status.is_holding,
                 is_interim: status.is_interim,
                 is_partial: status.is_partial,
                 programs: if self.has_failing_program(node, &layout) {
-                    Programs::Fail(String::new())
+                    Programs::Fail(NodeFault::default())
                 } else {
                     Programs::Pass
                 },

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::change::preview::LiveDirectors;
-use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
 use lvsmesh_core::health::service_health::{Facts, Reason};
 use lvsmesh_core::model::{Member, NodeId, SetName, Vip};
 use lvsmesh_core::state::State;
@@ -19,23 +18,16 @@ pub(crate) fn live_directors(
     responses: &NodeResponses,
 ) -> LiveDirectors {
     let mut directors = LiveDirectors::default();
-    let mut unclaimable = Vec::new();
+    let mut voter_reports = Vec::new();
     for (id, response) in successful_responses(responses).filter(|(id, _)| voters.contains(id)) {
         let names: BTreeSet<String> = response.interfaces.iter().cloned().collect();
         directors.interfaces.insert(id, Some(names).filter(|names| !names.is_empty()));
         let own_interfaces = response.own_interfaces.iter().map(Into::into).collect();
         directors.own_interfaces.insert(id, own_interfaces);
-        let fitness = Fitness::from(response);
-        directors.tracked.insert((SetName::DEFAULT, id), fitness.programs);
-        for (set, reported) in &response.sets {
-            let programs = match (&reported.failure, &reported.tracking) {
-                (Some(reason), _) => Programs::Fail(reason.clone()),
-                (None, Some(tracking)) if !tracking.starting => Programs::Pass,
-                (None, _) => Programs::Unknown,
-            };
-            directors.tracked.insert((SetName::new(set), id), programs);
+        for (set, reported) in response.set_states() {
+            directors.tracked.insert((set.clone(), id), reported.programs.clone());
         }
-        unclaimable.push(fitness.unclaimable);
+        voter_reports.push(response);
     }
     for (id, response) in successful_responses(responses) {
         if state.member(id).is_some_and(Member::is_director) {
@@ -55,10 +47,10 @@ pub(crate) fn live_directors(
         if vip.is_routed() {
             return recorded.of_group(&vip.name) == Some(Reason::NotAnnounced);
         }
-        let is_unclaimable =
-            !unclaimable.is_empty() && unclaimable.iter().all(|it| it.contains_key(&vip.name));
+        let is_unclaimable = !voter_reports.is_empty()
+            && voter_reports.iter().all(|it| it.unclaimable(&vip.name).is_some());
         let is_claimed =
-            || groups.iter().any(|it| it.claimed.contains(&vip.name) && it.has_group(vip));
+            || groups.iter().any(|(_, it)| it.groups[&vip.name].is_claimed && it.has_group(vip));
         (is_unclaimable || groups.is_left_to_other_router(vip)) && !is_claimed()
     };
     directors.unserved_groups =

@@ -9,6 +9,7 @@ use lvsmesh_core::change::preview::{LiveDirectors, NeededDetails, OpenConnection
 use lvsmesh_core::doctor::modules::{IPVS, Presence};
 use lvsmesh_core::failover::director_ranking::Programs;
 use lvsmesh_core::model::{Member, Protocol, SetName, Vip};
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_kernel::modules;
@@ -48,7 +49,11 @@ pub(crate) async fn collect(
             missing_schedulers,
         } = response;
         for (set, failure) in tracked {
-            let result = if failure.is_empty() { Programs::Pass } else { Programs::Fail(failure) };
+            let result = if failure.is_empty() {
+                Programs::Pass
+            } else {
+                Programs::Fail(NodeFault::unclassified(failure))
+            };
             directors.tracked.insert((SetName::new(&set), id), result);
         }
         let mut usage = Usage {
@@ -90,7 +95,7 @@ pub(crate) async fn read(
     for set in request.tracked_sets {
         let failure = match fleet.local.tracked_result(&SetName::new(&set)) {
             Programs::Pass => String::new(),
-            Programs::Fail(reason) => reason,
+            Programs::Fail(fault) => fault.sentence,
             Programs::Unknown => continue,
         };
         response.tracked.insert(set, failure);

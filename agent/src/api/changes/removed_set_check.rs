@@ -68,25 +68,32 @@ fn find_fault(state: &State, responses: &NodeResponses, document: &Document) -> 
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_proto::internal::v1::{ExcludingItem, SelfResponse};
+    use lvsmesh_proto::internal::v1::ExcludingItem;
 
     use super::*;
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, document_with_named_set};
+    use crate::fleet::reports::member_report::MemberReport;
+    use lvsmesh_core::model::SetName;
+    use lvsmesh_core::node_fault::NodeFault;
 
     #[test]
     fn set_cannot_be_removed_while_its_item_would_exclude_all_directors() {
         let state = TestFleet::with_document(document_with_named_set()).state;
         let mut without_db = document_with_named_set();
         without_db.vips.retain(|vip| vip.failover_set.is_default());
-        let message = |first: &SelfResponse, second: &SelfResponse| {
+        let message = |first: &MemberReport, second: &MemberReport| {
             let responses = [(LVS_1, Ok(first.clone())), (LVS_2, Ok(second.clone()))].into();
             find_fault(&state, &responses, &without_db).map(|fault| fault.message)
         };
-        let healthy = SelfResponse { eligible: true, ..SelfResponse::default() };
+        let healthy = MemberReport::default();
         let item = ExcludingItem { name: "mysqld".into(), sets: vec!["db".into()] };
-        let failing = SelfResponse { excluding_items: vec![item], ..healthy.clone() };
-        let ineligible = SelfResponse { eligible: false, ..failing.clone() };
-        for second in [&failing, &SelfResponse::default()] {
+        let failing = MemberReport { excluding_items: vec![item], ..healthy.clone() };
+        let stopped = |mut report: MemberReport| {
+            report.set_mut(&SetName::DEFAULT).state.ineligible = Some(NodeFault::default());
+            report
+        };
+        let ineligible = stopped(failing.clone());
+        for second in [&failing, &stopped(healthy.clone())] {
             let refusal = message(&failing, second).unwrap();
             assert!(refusal.contains("set `db`") && refusal.contains("item `mysqld`"), "{refusal}");
         }

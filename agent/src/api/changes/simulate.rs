@@ -61,10 +61,10 @@ fn simulate(
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::model::Attach;
-    use lvsmesh_proto::internal::v1::SelfResponse;
 
     use super::*;
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, reference_document};
+    use crate::fleet::reports::member_report::MemberReport;
 
     #[test]
     fn director_with_a_withdrawn_route_is_no_substitute() {
@@ -74,7 +74,9 @@ mod tests {
         let report = |state: &str| {
             let (state, exported) = (state.to_owned(), "unchecked".to_owned());
             let route = v1::DirectorRoute { state, exported, ..Default::default() };
-            SelfResponse { routes: [("web".to_owned(), route)].into(), ..Default::default() }
+            let mut report = MemberReport::default();
+            report.groups["web"].route = Some(Box::new(route));
+            report
         };
         let kill = |name: &str, second_route: &str| {
             let responses = NodeResponses::from([

@@ -128,17 +128,17 @@ fn format_missing_interfaces(
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_proto::internal::v1::SelfResponse;
 
     use super::*;
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, reference_document};
+    use crate::fleet::reports::member_report::MemberReport;
 
     #[test]
     fn warning_names_directors_without_the_interface() {
         let fleet = TestFleet::new();
         let report_with = |names: &[&str]| {
             let interfaces = names.iter().map(|&name| name.to_owned()).collect();
-            Ok(SelfResponse { interfaces, ..SelfResponse::default() })
+            Ok(MemberReport { interfaces, ..MemberReport::default() })
         };
         let interface = reference_document().vips[0].interface.clone();
         let warnings_for = |first, second| {

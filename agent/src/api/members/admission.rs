@@ -61,7 +61,7 @@ pub(crate) async fn refusal_for_lack_of_tracking(
     let others = state.members().filter(|it| it.is_director() && it.name != candidate.name);
     let responses = fleet.query_nodes(Vec::from_iter(others.cloned())).await;
     let tracking_directors: Vec<String> = successful_responses(&responses)
-        .filter_map(|(_, response)| response.status.as_ref())
+        .map(|(_, response)| &response.status)
         .filter(|status| !status.tracked.is_empty())
         .map(|status| status.name.clone())
         .collect();

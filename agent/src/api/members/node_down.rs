@@ -104,7 +104,12 @@ fn sign_of_life(fleet: &FleetHandle, partner: &Member) -> Option<&'static str> {
     if fleet.local.status().reporting.contains(&partner.id.0) {
         Some("sends lease datagrams")
     } else {
-        (!fleet.lease.outlook.borrow().member_adverts.is_empty()).then_some("sends VRRP adverts")
+        fleet
+            .lease
+            .status
+            .borrow()
+            .has_group_where(|it| it.hears_member)
+            .then_some("sends VRRP adverts")
     }
 }
 
@@ -112,7 +117,7 @@ fn sign_of_life(fleet: &FleetHandle, partner: &Member) -> Option<&'static str> {
 fn has_listened_long_enough(fleet: &FleetHandle) -> bool {
     let state = fleet.applied_state();
     let timeouts = state.document().held().map(|vip| 3 * vip.vrrp.advert_interval);
-    let started_unix_ms = fleet.local.status().status.map_or(0, |it| it.started_unix_ms);
+    let started_unix_ms = fleet.local.status().status.started_unix_ms;
     // The clock may have been set back since the start.
     let uptime = Duration::from_millis(unix_ms().abs_diff(started_unix_ms));
     uptime >= timeouts.fold(MIN_LISTENING_TIME, Duration::max)

@@ -21,7 +21,7 @@ pub(crate) async fn upgrade_status(fleet: &FleetHandle) -> v1::GetUpgradeRespons
         }) {
             Ok(report) => v1::NodeVersion {
                 name,
-                version: report.status.unwrap_or_default().version,
+                version: report.status.version,
                 commit: report.source_commit,
                 level: report.level,
                 error: String::new(),

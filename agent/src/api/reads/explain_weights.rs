@@ -21,7 +21,7 @@ use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::changes::drains_and_overrides::with_uncommitted_changes;
 use crate::fleet::reports::fleet_service_health::verdict_facts;
-use crate::fleet::reports::node_status::{format_service_key, holds_set};
+use crate::fleet::reports::node_status::format_service_key;
 use crate::status::ipvs_table;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::{quorum_leader, routed_vips};
@@ -55,7 +55,7 @@ pub(crate) async fn explain_service_weights(
     let set =
         document.services.iter().find(|it| it.name == service).and_then(|it| document.set_of(it));
     let is_holder = |member: &Member| match (reports.get(&member.id), set) {
-        (Some(Ok(report)), Some(set)) => !is_on_trial && holds_set(report, set),
+        (Some(Ok(report)), Some(set)) => !is_on_trial && report.holds(set),
         (Some(Ok(_) | Err(_)) | None, _) => false,
     };
     let has_service = |member: &&Member| {
@@ -75,7 +75,7 @@ pub(crate) async fn explain_service_weights(
     });
     let directors = join_all(directors).await;
     let not_listening = reports.iter().filter_map(|(id, response)| {
-        Some((state.member(*id)?.name.clone(), response.as_ref().ok()?.unheard.clone()))
+        Some((state.member(*id)?.name.clone(), response.as_ref().ok()?.missing_listeners.clone()))
     });
     let not_listening = not_listening.collect();
     let holder = holder.map(|member| member.name.clone()).unwrap_or_default();

@@ -322,7 +322,7 @@ implement_service!(
                         node: own_name.clone(),
                         findings: findings.iter().map(Into::into).collect(),
                         notes: notes.iter().map(Into::into).collect(),
-                        stall: self.handles.fleet.local.status().status.and_then(|node| node.stall),
+                        stall: self.handles.fleet.local.status().status.stall,
                     })
                 },
                 async |mut control, node| {

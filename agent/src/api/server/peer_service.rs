@@ -214,7 +214,7 @@ implement_service!(
             &self,
             _: Request<wire::SelfRequest>,
         ) -> Result<wire::SelfResponse, CallError> {
-            Ok(self.handles.fleet.local.status())
+            Ok(self.handles.fleet.local.status().into())
         }
 
         async fn last_checks(

@@ -191,7 +191,8 @@ async fn foreign_master_warnings(
     drained: &BTreeSet<SocketAddr>,
 ) -> Vec<String> {
     let is_fleet = |master: &Master| matches!(master, Master::ThisAgent | Master::Member);
-    let fleet_serves_all = fleet.lease.outlook.borrow().masters.values().all(is_fleet);
+    let fleet_serves_all =
+        fleet.lease.status.borrow().groups.values().all(|it| is_fleet(&it.master));
     // A witness receives no adverts. It leads while keepalived makes every director ineligible.
     let state = fleet.serving.state();
     if fleet_serves_all && fleet.serving.is_holder() && !state.has_trials() {

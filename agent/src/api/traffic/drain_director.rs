@@ -132,7 +132,7 @@ mod tests {
     fn drain_warns_about_each_set_without_a_substitute() {
         let (state, mut statuses) =
             (TestFleet::with_document(active_active::document()).state, active_active::statuses());
-        statuses[0].sets.clear();
+        statuses[0].sets.retain(|set, _| set.is_default());
         let views =
             all_set_views(&state, &[LVS_1, LVS_2].into(), &active_active::responses(statuses));
         let warnings = |id| missing_substitute_warnings(views.clone(), state.member(id).unwrap());

@@ -16,7 +16,7 @@ use crate::fleet::calls::call_error::{CallError, require_member};
 use crate::fleet::calls::leader_forwarding::{CallContext, map_remote_status};
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::reports::fleet_view::set_view;
-use crate::fleet::reports::node_status::{holds_set, successful_responses};
+use crate::fleet::reports::node_status::successful_responses;
 use crate::transport::channels::one_line;
 
 /// Maximum wait for the target to apply the holder's revision and restore its priority, or for a repaired link to be
@@ -46,7 +46,7 @@ pub(crate) async fn failover(
         return Err(CallError::Field { field, reason: "only agents may set it".to_owned() });
     }
     let (state, responses) = (fleet.applied_state(), fleet.query_directors().await);
-    let holders = successful_responses(&responses).filter(|(_, status)| holds_set(status, set));
+    let holders = successful_responses(&responses).filter(|(_, status)| status.holds(set));
     // If the set is split between the target and another director, that one has to move.
     let holder = holders
         .filter_map(|(id, _)| state.member(id))
@@ -72,7 +72,7 @@ pub(crate) async fn hand_over_before_removal(
     let Ok(status) = fleet.query_status(member).await else { return };
     let mut handovers = Vec::new();
     for set in document.named_sets() {
-        let group = document.groups_in(set).next().filter(|_| holds_set(&status, set));
+        let group = document.groups_in(set).next().filter(|_| status.holds(set));
         let Some(vip) = group.map(|vip| vip.name.clone()) else { continue };
         let request = FailoverRequest { vip, for_removal: true, ..FailoverRequest::default() };
         handovers.push(async move {
@@ -119,7 +119,7 @@ async fn move_from_this_node(
 ) -> Result<FailoverResponse, CallError> {
     let from = &fleet.identity.name;
     let no_holder_error = || CallError::NoSetHolder { set: set.to_string() };
-    if !holds_set(&fleet.local.status(), set) {
+    if !fleet.local.status().holds(set) {
         return Err(no_holder_error());
     }
     tracing::info!(%set, to = request.to, author = context.author, "failover requested");
@@ -195,7 +195,7 @@ fn choose_target<'a>(
         name => require_member(state, name)?,
     };
     let objection = view.objection(holder, target.id).filter(|_| !request.for_removal);
-    match ineligible_reason(view, target).or(objection) {
+    match ineligible_reason(view, target).or(objection.map(|fault| fault.sentence)) {
         Some(reason) => Err(CallError::Unfit { name: target.name.clone(), reason }),
         None => Ok(target),
     }
@@ -207,7 +207,7 @@ fn ineligible_reason(view: &FleetView, member: &Member) -> Option<String> {
         _ if !view.voters.contains(&member.id) => missing_vote_reason(view.voters.len()),
         _ if !view.directors.contains(&member.id) => "it is not in the set's `directors`",
         None => "it is unreachable",
-        Some(node) => node.ineligible.as_deref()?,
+        Some(node) => &node.ineligible.as_ref()?.sentence,
     };
     Some(reason.to_owned())
 }
@@ -257,6 +257,7 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, active_active};
+    use lvsmesh_core::node_fault::NodeFault;
 
     /// Returns the target that `lvs-2` chooses for `db`, or its error, after `change` to the view of `lvs-1`.
     fn choose(to: &str, for_removal: bool, change: fn(&mut NodeView)) -> String {
@@ -275,7 +276,8 @@ mod tests {
         assert_eq!(choose("lvs-2", false, |_| {}), "lvs-2");
         assert_eq!(choose("lvs-9", false, |_| {}), "node `lvs-9` not found");
         assert!(choose("web-1", false, |_| {}).ends_with("it is not a director"));
-        let stop = |node: &mut NodeView| node.ineligible = Some("it is stopping".into());
+        let stop =
+            |node: &mut NodeView| node.ineligible = Some(NodeFault::unclassified("it is stopping"));
         assert_eq!(
             choose("lvs-1", true, stop),
             "node `lvs-1` cannot hold the VIPs: it is stopping"
@@ -288,8 +290,9 @@ mod tests {
 
     #[test]
     fn only_a_removal_moves_a_set_to_a_worse_director() {
-        let fail =
-            |node: &mut NodeView| node.fitness.programs = Programs::Fail("mysqld is down".into());
+        let fail = |node: &mut NodeView| {
+            node.fitness.programs = Programs::Fail(NodeFault::unclassified("mysqld is down"))
+        };
         assert_eq!(choose("", false, fail), "node `lvs-1` cannot hold the VIPs: mysqld is down");
         assert_eq!(choose("", true, fail), "lvs-1");
     }

@@ -5,7 +5,6 @@ use std::time::Instant;
 
 use futures_util::future::join_all;
 use lvsmesh_core::events::{Fact, Leadership, NodeMonitor};
-use lvsmesh_core::failover::director_ranking::Fitness;
 use lvsmesh_core::failover::{FleetView, Hold};
 use lvsmesh_core::model::{Member, NodeId, SetName};
 use lvsmesh_core::state::State;
@@ -13,7 +12,6 @@ use lvsmesh_kernel::clock::raw_now;
 
 use super::{EventMonitor, last_reason};
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::reports::node_status::{set_ineligibility, set_tracking_failure};
 
 /// Returns the facts about named sets, without reasons. The leader reports all sets, and a holder without a leader only
 /// its own.
@@ -86,14 +84,13 @@ async fn query_obstacle(
         Ok(response) => response,
         Err(reason) => return Some(format!("{name} is unreachable: {reason}")),
     };
-    if let Some(reason) = set_ineligibility(&response, set) {
+    if let Some(reason) = response.ineligibility(set) {
         return Some(format!("{name} is not eligible: {reason}"));
     }
     let groups = || state.document().groups_in(set).map(|vip| &vip.name);
-    let unclaimable = Fitness::from(&response).unclaimable;
-    let fault = set_tracking_failure(&response, set)
-        .or_else(|| groups().find_map(|it| unclaimable.get(it)));
-    let yields = groups().any(|group| response.external_priorities.contains_key(group));
+    let fault =
+        response.tracking_failure(set).or_else(|| groups().find_map(|it| response.unclaimable(it)));
+    let yields = groups().any(|group| response.groups[group].external_priority.is_some());
     fault
         .map(|fault| format!("{name}: {fault}"))
         .or_else(|| yields.then(|| format!("{name} yields to another VRRP router")))

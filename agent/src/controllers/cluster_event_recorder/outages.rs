@@ -32,8 +32,8 @@ pub(super) async fn watch_holders(monitor: &EventMonitor) {
 pub(super) fn observe(monitor: &EventMonitor, is_holder: bool) {
     let state = monitor.fleet.serving.state();
     let hears_adverts = {
-        let lease = monitor.fleet.lease.outlook.borrow();
-        lease.hears_member || !lease.foreign.is_empty()
+        let lease = monitor.fleet.lease.status.borrow();
+        lease.hears_member || lease.has_group_where(|it| it.foreign.is_some())
     };
     let own_id = monitor.fleet.identity.id;
     let sighting = |view: &FleetView| {

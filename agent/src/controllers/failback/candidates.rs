@@ -76,7 +76,7 @@ fn rate(
     };
     let (response, revision) = (response.and_then(Result::ok), state.revision());
     let is_converged = response
-        .and_then(|response| response.status.as_ref())
+        .map(|response| &response.status)
         .is_some_and(|status| status.converged && status.revision >= revision);
     let kernel_lag =
         || (!is_converged).then(|| format!("it has not applied revision {revision} to its kernel"));
@@ -94,14 +94,16 @@ fn rate(
 mod tests {
     use lvsmesh_core::failover::NodeView;
     use lvsmesh_core::failover::SetReport;
-    use lvsmesh_proto::internal::v1::{self as wire, SelfResponse, SetState};
     use lvsmesh_proto::v1::NodeStatus;
 
     use super::*;
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, document_with_named_set};
+    use crate::fleet::reports::member_report::MemberReport;
+    use lvsmesh_core::failover::director_ranking::Programs;
+    use lvsmesh_core::node_fault::NodeFault;
 
     /// Returns how `lvs-1`, the holder of `db`, rates `lvs-2` after `change` to its response.
-    fn rate(change: fn(&mut SelfResponse, &mut SetState)) -> (Result<(), String>, Option<String>) {
+    fn rate(change: fn(&mut MemberReport, &mut SetReport)) -> (Result<(), String>, Option<String>) {
         let (db, state) =
             (SetName::new("db"), TestFleet::with_document(document_with_named_set()).state);
         let node = |is_holding| NodeView {
@@ -112,44 +114,50 @@ mod tests {
         let view = FleetView::of_set(&state, &[LVS_1, LVS_2].into(), &db, nodes);
         let status =
             NodeStatus { converged: true, revision: state.revision(), ..NodeStatus::default() };
-        let mut response = SelfResponse { status: Some(status), ..SelfResponse::default() };
+        let mut response = MemberReport { status, ..MemberReport::default() };
+        response.set_mut(&db).is_candidate = true;
         let mut own = response.clone();
-        own.sets.insert(db.to_string(), SetState { holding: true, ..SetState::default() });
-        let mut set = SetState::default();
+        own.set_mut(&db).state.is_holding = true;
+        let mut set = SetReport::default();
         change(&mut response, &mut set);
-        response.sets.insert(db.to_string(), set);
+        response.set_mut(&db).state = set;
         let responses = [(LVS_1, Ok(own)), (LVS_2, Ok(response))].into();
         let candidate = super::rate(&state, &view, &responses, LVS_1, state.member(LVS_2).unwrap());
         (candidate.observation.fit, candidate.lag_reason)
     }
 
-    fn cannot_claim(group: &str) -> Option<wire::Fitness> {
-        let unclaimable = [(group.to_owned(), "no carrier".to_owned())].into();
-        Some(wire::Fitness {
-            unclaimable,
-            log: Some("disk full".into()),
-            ..wire::Fitness::default()
-        })
+    fn fault(sentence: &str) -> NodeFault {
+        NodeFault::unclassified(sentence)
+    }
+
+    fn cannot_claim(response: &mut MemberReport, group: &str) {
+        response.groups[group].fitness.unclaimable = Some(fault("no carrier"));
+        response.log_error = Some("disk full".into());
     }
 
     #[test]
     fn named_set_fails_back_despite_faults_of_the_default_set_and_the_log() {
         let rating = rate(|response, _| {
-            (response.doubt, response.fitness) = ("nginx is down".into(), cannot_claim("web"));
+            response.set_mut(&SetName::DEFAULT).state.programs =
+                Programs::Fail(fault("nginx is down"));
+            cannot_claim(response, "web");
         });
         assert_eq!(rating, (Ok(()), None));
     }
 
     #[test]
     fn named_set_does_not_fail_back_to_a_director_that_cannot_serve_it() {
-        let reason = |change: fn(&mut SelfResponse, &mut SetState)| rate(change).0.unwrap_err();
-        assert_eq!(reason(|_, set| set.ineligible_reason = "stopping".into()), "stopping");
-        assert_eq!(reason(|_, set| set.failure = Some("mysqld is down".into())), "mysqld is down");
-        assert_eq!(reason(|response, _| response.fitness = cannot_claim("db")), "no carrier");
+        let reason = |change: fn(&mut MemberReport, &mut SetReport)| rate(change).0.unwrap_err();
+        assert_eq!(reason(|_, set| set.ineligible = Some(fault("stopping"))), "stopping");
+        assert_eq!(
+            reason(|_, set| set.programs = Programs::Fail(fault("mysqld is down"))),
+            "mysqld is down"
+        );
+        assert_eq!(reason(|response, _| cannot_claim(response, "db")), "no carrier");
         assert_eq!(
             reason(|response, _| response.vrrp_daemon = Some("keepalived".into())),
             "keepalived still runs on it"
         );
-        assert!(matches!(rate(|response, _| response.status = None), (Ok(()), Some(_))));
+        assert!(matches!(rate(|response, _| response.status.converged = false), (Ok(()), Some(_))));
     }
 }

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::packet::arp::Mac;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -20,7 +22,7 @@ const ARP_CACHE: &str = "/proc/thread-self/net/arp";
 pub(super) async fn monitor(prober: &Prober) {
     let fleet = &prober.fleet;
     loop {
-        let occupants = fleet.lease.outlook.borrow().occupants.clone();
+        let occupants = fleet.lease.status.borrow().by_group(|it| it.occupant);
         let mut lines = Vec::new();
         if !occupants.is_empty()
             && let Ok(Ok(cache)) = spawn_blocking(|| std::fs::read_to_string(ARP_CACHE)).await
@@ -53,12 +55,13 @@ fn warnings(
     occupants: &BTreeMap<String, Mac>,
     directors: &BTreeMap<IpAddr, String>,
     arp_cache: &str,
-) -> Vec<String> {
+) -> Vec<NodeFault> {
     let warning = |(group, occupant): (&String, &Mac)| {
         let entries = arp_cache.lines().filter_map(parse_entry);
         let mut answered = entries.filter(|(_, mac)| mac == occupant);
         let director = answered.find_map(|(address, _)| directors.get(&address))?;
-        Some(format!(
+        Some(node_fault!(
+            NetworkAnswersAll(group, director),
             "vips/{group}: the MAC address that answers for the VIP also answers for {director}, so the network \
              probably answers every ARP request; if no other machine has the VIP, run \
              `lvsctl vip set {group} probe=false`"
@@ -78,6 +81,7 @@ fn parse_entry(line: &str) -> Option<(IpAddr, Mac)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use lvsmesh_core::node_fault::sentences;
 
     #[test]
     fn key_is_suggested_only_if_the_occupant_answers_for_another_director() {
@@ -86,7 +90,7 @@ mod tests {
         let warnings_with = |address: &str, mac: &str| {
             let header = "IP address  HW type  Flags  HW address  Mask  Device";
             let cache = format!("{header}\n{address}  0x1  0x2  {mac}  *  eth0\n");
-            warnings(&occupants, &directors, &cache).concat()
+            sentences(&warnings(&occupants, &directors, &cache)).concat()
         };
         assert!(warnings_with("192.0.2.102", "12:34:56:78:9a:bc").contains("set www probe=false"));
         assert_eq!(warnings_with("192.0.2.102", "02:00:00:00:00:02"), "");

@@ -13,11 +13,11 @@ use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::convert::decode_entry;
-use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::time::{Instant, sleep};
 
 use crate::fleet::changes::served_state::{ServedState, Servers};
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::reports::member_report::MemberReport;
 use crate::fleet::reports::node_status::successful_responses;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -49,13 +49,15 @@ pub(super) async fn run(fleet: &FleetHandle) {
 
 /// Returns when this node may commit its results, or they no longer count.
 async fn combine_results(fleet: &FleetHandle) {
-    let (serving, mut lease_status) = (&fleet.serving, fleet.lease.outlook.clone());
-    let mut claims = lease_status.borrow().claims.clone();
+    let (serving, mut lease_status) = (&fleet.serving, fleet.lease.status.clone());
+    let mut claims = lease_status.borrow().by_group(|it| Some(it.claim));
     let mut split = Split { applied: fleet.applied_state().applied(), ..Split::default() };
     let (mut alone_at, mut met_at) = (Instant::now(), None);
     while alone_at.elapsed() < RESULTS_TTL && *serving.has_served_alone.borrow() {
-        let previous =
-            std::mem::replace(&mut claims, lease_status.borrow_and_update().claims.clone());
+        let previous = std::mem::replace(
+            &mut claims,
+            lease_status.borrow_and_update().by_group(|it| Some(it.claim)),
+        );
         if has_met_other_master(&previous, &claims) {
             met_at = Some(Instant::now());
             (split.doubted, split.adopted) = (down_servers(serving), BTreeSet::new());
@@ -105,8 +107,8 @@ async fn adopt_from_directors(fleet: &FleetHandle, split: &mut Split, is_leader:
             let moves = decode(&partner.uncommitted_moves);
             fleet.serving.modify_journal(|it| it.adopt_moves(&state, moves));
         }
-        let is_current = partner.applied >= split.applied
-            && partner.status.as_ref().is_some_and(|it| it.revision == state.revision());
+        let is_current =
+            partner.applied >= split.applied && partner.status.revision == state.revision();
         if partner.has_served_alone && is_current && split.adopted.insert(id) {
             adopt_results(&fleet.serving, &state, partner, &split.doubted);
         }
@@ -122,7 +124,7 @@ fn decode(entries: &[Vec<u8>]) -> Vec<(u64, Command)> {
 fn adopt_results(
     serving: &ServedState,
     replicated: &State,
-    partner: &SelfResponse,
+    partner: &MemberReport,
     doubted: &Servers,
 ) {
     let doubted = doubted | &down_servers(serving);

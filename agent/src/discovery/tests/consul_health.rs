@@ -153,6 +153,6 @@ async fn only_instances_that_vanish_when_the_acl_filter_begins_are_kept() {
     assert_eq!(pool.list(&healthy(&[1, 2, 3])).await, "1:3 2:3 3:3");
     assert_eq!(pool.respond(&healthy(&[1, 2, 4]), true).await, "1:3 2:3 3:3 4:3");
     assert_eq!(pool.respond(&healthy(&[1, 4]), true).await, "1:3 3:3 4:3");
-    assert!(pool.warnings.summary_lines()[0].contains("hides from the token"));
+    assert!(pool.warnings.summary_lines()[0].sentence.contains("hides from the token"));
     assert_eq!(pool.list(&healthy(&[1, 4])).await, "1:3 4:3");
 }

@@ -17,7 +17,7 @@ use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::{CallContext, map_remote_status};
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::reports::node_status::{
-    NodeResponses, holds_any_set, reported_set_holder, successful_responses, uncommitted_entries,
+    NodeResponses, reported_set_holder, successful_responses, uncommitted_entries,
 };
 use crate::transport::channels::Channels;
 
@@ -117,7 +117,8 @@ impl FleetHandle {
         let (state, responses) = (self.applied_state(), self.query_directors().await);
         let mut holders: Vec<Member> = Vec::new();
         for (id, response) in successful_responses(&responses) {
-            if holds_any_set(response) || (id == self.identity.id && self.serving.is_local_only()) {
+            if response.holds_any_set() || (id == self.identity.id && self.serving.is_local_only())
+            {
                 holders.extend(state.member(id).cloned());
             }
         }

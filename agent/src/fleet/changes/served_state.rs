@@ -15,6 +15,8 @@ use std::time::Duration;
 use lvsmesh_core::command::{Command, HealthChange, Merge};
 use lvsmesh_core::events::Event;
 use lvsmesh_core::kernel_target::discovery_pause;
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::state::{Journal, Pending, State};
 use lvsmesh_kernel::clock::unix_ms;
 use tokio::sync::watch;
@@ -368,7 +370,7 @@ impl ServedState {
 }
 
 /// Returns the warning that a node serves with changes that are not committed to the log.
-pub(crate) fn uncommitted_changes_warning(commands: &[Command]) -> String {
+pub(crate) fn uncommitted_changes_warning(commands: &[Command]) -> NodeFault {
     let describe_health_change = |HealthChange { pool, real_server, fault }: &HealthChange| {
         format!("{real_server} of pool {pool} is {}", if fault.is_some() { "down" } else { "up" })
     };
@@ -390,13 +392,14 @@ pub(crate) fn uncommitted_changes_warning(commands: &[Command]) -> String {
         }
     }
     let line = "it cannot commit to the Raft log, so health check results, drains and overrides apply only on this node";
-    match changes.len() {
-        0 => line.to_owned(),
-        1..=MAX_LISTED_CHANGES => format!("{line}: {}", changes.join("; ")),
+    let listed = match changes.len() {
+        0 => String::new(),
+        1..=MAX_LISTED_CHANGES => format!(": {}", changes.join("; ")),
         count => format!(
-            "{line}: {}; and {} more",
+            ": {}; and {} more",
             changes[..MAX_LISTED_CHANGES].join("; "),
             count - MAX_LISTED_CHANGES
         ),
-    }
+    };
+    node_fault!(Uncommitted(listed), "{line}{listed}")
 }

@@ -5,6 +5,9 @@ use std::net::IpAddr;
 use lvsmesh_core::doctor::discovery_copies::OwnCopies;
 use lvsmesh_core::doctor::{Finding, OwnInterface, Severity};
 use lvsmesh_core::fleet::peer_paths::Offer;
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::FaultKind;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_proto::internal::v1::Links;
 
 use super::local_service_health::CheckProgress;
@@ -28,7 +31,7 @@ pub struct FailoverReadiness {
     pub(crate) firewall_drops: Vec<String>,
     pub(crate) is_conntrack_full: bool,
     /// One warning for each VIP group that is unserved because the network answers every ARP request.
-    pub(crate) answering_network: Vec<String>,
+    pub(crate) answering_network: Vec<NodeFault>,
     /// One finding for each conflicting agent in this network namespace.
     pub(crate) other_agents: Vec<Finding>,
     /// One finding for each notify setting that names an unknown VIP group or service.
@@ -57,9 +60,14 @@ pub(crate) struct PathStatus {
 
 impl PathStatus {
     /// Returns a message for each path that has stopped working.
-    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.findings.iter().filter(|it| it.severity != Severity::Note).map(|it| it.what.clone())
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = NodeFault> {
+        let broken = self.findings.iter().filter(|it| it.severity != Severity::Note);
+        broken.map(|it| NodeFault::from_error(FaultKind::BrokenPath, &it.what))
     }
+}
+
+pub(crate) fn missing_module(name: &str) -> NodeFault {
+    node_fault!(ModuleMissing(name), "the kernel module {name} is missing")
 }
 
 impl FailoverReadiness {
@@ -70,15 +78,16 @@ impl FailoverReadiness {
 
     /// Returns the readiness warnings. Omits missing files on the node that runs the health checks, because that node
     /// reports the actual failures.
-    pub(crate) fn warnings(&self, checks: &CheckProgress) -> Vec<String> {
-        let missing_files = self.lacks.iter().filter(|_| checks.revision.is_none()).cloned();
-        let modules =
-            self.missing_modules.iter().map(|name| format!("the kernel module {name} is missing"));
-        let scripts = self.scripts.iter().map(|line| format!("a script cannot run: {line}"));
+    pub(crate) fn warnings(&self, checks: &CheckProgress) -> Vec<NodeFault> {
+        let missing_files = self.lacks.iter().filter(|_| checks.revision.is_none());
+        let missing_files =
+            missing_files.map(|it| NodeFault::from_error(FaultKind::FileMissing, it));
+        let modules = self.missing_modules.iter().map(|name| missing_module(name));
+        let scripts = self.scripts.iter();
         missing_files
             .chain(modules)
-            .map(|line| format!("not ready to take over: {line}"))
-            .chain(scripts)
+            .map(|fault| node_fault!(NotReady(fault.id), "not ready to take over: {fault}"))
+            .chain(scripts.map(|it| node_fault!(ScriptCannotRun(it), "a script cannot run: {it}")))
             .chain(self.answering_network.iter().cloned())
             .collect()
     }

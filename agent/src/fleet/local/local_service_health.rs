@@ -11,6 +11,8 @@ use lvsmesh_core::health::probes::RoutedResults;
 use lvsmesh_core::health::service_health::{Facts, OwnClaims};
 use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_core::model::{NodeId, SetName};
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::trial_observer::Observation;
@@ -37,9 +39,10 @@ pub(crate) struct CheckProgress {
 
 impl CheckProgress {
     /// Returns one warning for each pool whose health checks cannot run.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<NodeFault> {
         let line = |(pool, (_, reason)): (&String, &(usize, String))| {
-            format!(
+            node_fault!(
+                CheckCannotRun(pool, reason),
                 "the health check of pool {pool} cannot run, so its last results are kept: {reason}"
             )
         };
@@ -203,7 +206,7 @@ impl Observer {
         views
             .values()
             .flat_map(|view| &view.nodes)
-            .any(|(id, node)| id != own_id && node.fitness.connected.get(group) == Some(&true))
+            .any(|(id, node)| id != own_id && node.fitness.groups[group].connected == Some(true))
     }
 
     pub(crate) fn all_path_faults(&self) -> BTreeMap<String, Fault> {
@@ -241,7 +244,7 @@ impl Observer {
         let notify = self.notify_results.borrow().clone();
         let document = state.document();
         let script_failure =
-            |set: &SetName| Some((set.clone(), notify.rerun_error(document, set)?));
+            |set: &SetName| Some((set.clone(), notify.rerun_error(document, set)?.sentence));
         let default_set = SetName::DEFAULT;
         let sets = document.named_sets().chain([&default_set]);
         let report = self.report.borrow();
@@ -251,9 +254,13 @@ impl Observer {
             is_unleased: lease_status.unleased.is_some(),
             served: lease_status.attached.union(&lease_status.answering).copied().collect(),
             claimed: lease_status.claimed_groups().cloned().collect(),
-            foreign: lease_status.foreign.iter().map(|it| it.vip.clone()).collect(),
-            unserved_addresses: lease_status.unserved_addresses.clone(),
-            unclaimable: report.unclaimable.clone(),
+            foreign: lease_status.groups_where(|it| it.foreign.is_some()).cloned().collect(),
+            unserved_addresses: lease_status.by_group(|it| it.unserved_address.clone()),
+            unclaimable: report
+                .unclaimable
+                .iter()
+                .map(|(group, it)| (group.clone(), it.to_string()))
+                .collect(),
             refused: report.refused.iter().map(ToString::to_string).collect(),
             script_failures: sets.filter_map(script_failure).collect(),
             unconfirmed: notify.awaiting_first_success.clone(),
@@ -294,8 +301,8 @@ mod tests {
         let reason_with = |reports: &[(NodeId, bool)]| {
             let nodes = reports.iter().map(|&(id, can_claim)| {
                 let mut node = NodeView::default();
-                let fault = (!can_claim).then(|| ("web".to_owned(), "no carrier".to_owned()));
-                node.fitness.unclaimable.extend(fault);
+                node.fitness.groups["web"].unclaimable =
+                    (!can_claim).then(|| NodeFault::unclassified("no carrier"));
                 (id, node)
             });
             let voters = [LVS_1, LVS_2, WEB_1].into();

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::FaultKind;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::state::State;
 use tokio::sync::watch;
 
@@ -66,16 +69,20 @@ pub(crate) fn cannot_take_over_message(directors: &str, partner: &str) -> String
 }
 
 impl NodeFaults {
-    pub(crate) fn messages(&self) -> Vec<String> {
-        let diverged = self
-            .diverged_nodes
-            .borrow()
-            .clone()
-            .into_iter()
-            .map(|(node, difference)| format!("node {node} has diverged: {difference}"));
-        let reverted = self.reverted_revision.borrow().map(|revision| {
-            format!("it reverted the routes and rules of unconfirmed revision {revision}; the rollback needs a quorum")
-        });
-        self.awaiting_consent.borrow().clone().into_iter().chain(diverged).chain(reverted).collect()
+    pub(crate) fn current(&self) -> Vec<NodeFault> {
+        let mut faults = Vec::new();
+        for reason in self.awaiting_consent.borrow().iter() {
+            faults.push(NodeFault::from_error(FaultKind::AwaitingConsent, reason));
+        }
+        for (node, difference) in self.diverged_nodes.borrow().iter() {
+            faults.push(node_fault!(Diverged(node), "node {node} has diverged: {difference}"));
+        }
+        if let Some(revision) = *self.reverted_revision.borrow() {
+            faults.push(node_fault!(
+                RevertedRevision(revision),
+                "it reverted the routes and rules of unconfirmed revision {revision}; the rollback needs a quorum"
+            ));
+        }
+        faults
     }
 }

@@ -136,7 +136,7 @@ fn check_reported_feature_levels(
         let reason = match responses.get(&member.id) {
             Some(Ok(response)) if response.level >= need.level => continue,
             Some(Ok(response)) => {
-                let version = response.status.as_ref().map_or("unknown", |status| &status.version);
+                let version = &response.status.version;
                 let (actual, needed) = (response.level, need.level);
                 format!(
                     "its version {version} has feature level {actual}; level {needed} is required"
@@ -153,17 +153,17 @@ fn check_reported_feature_levels(
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_proto::internal::v1::SelfResponse;
 
     use super::*;
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1};
+    use crate::fleet::reports::member_report::MemberReport;
     use crate::fleet::reports::node_status::NodeError;
 
     #[test]
     fn new_document_feature_is_rejected_if_a_member_is_too_old_or_unreachable() {
         let fleet = TestFleet::new();
         let need = Need { path: "pools[0].slow_start".into(), word: "30s".into(), level: 3 };
-        let response_with_level = |level| Ok(SelfResponse { level, ..SelfResponse::default() });
+        let response_with_level = |level| Ok(MemberReport { level, ..MemberReport::default() });
         #[rustfmt::skip]
         let cases = [
             ("all know it",     response_with_level(3),                          None),

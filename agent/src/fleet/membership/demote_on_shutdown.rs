@@ -34,7 +34,7 @@ impl FleetHandle {
         }
         self.raft.fault().is_none()
             && self.membership.non_member().is_none()
-            && self.query_status(other).await.is_ok_and(|response| response.eligible)
+            && self.query_status(other).await.is_ok_and(|response| response.is_eligible())
     }
 
     async fn request_demotion(&self, deadline: Instant) -> bool {

@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::model::Member;
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::state::State;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
@@ -46,7 +48,7 @@ impl JoinTracker {
     }
 
     /// Returns a warning for each recently refused machine that has not joined since, under any name.
-    pub(crate) fn warnings(&self, state: &State, now: Instant) -> Vec<String> {
+    pub(crate) fn warnings(&self, state: &State, now: Instant) -> Vec<NodeFault> {
         let joins = self.lock();
         let recent =
             joins.refused.iter().filter(|(_, (_, at))| now.duration_since(*at) < REFUSAL_TTL);
@@ -54,7 +56,8 @@ impl JoinTracker {
             .filter(|(_, (address, _))| state.members().all(|it| it.grpc != *address))
             .filter_map(|(name, (address, _))| {
                 let Member { grpc, .. } = state.member_by_name(name)?;
-                Some(format!(
+                Some(node_fault!(
+                    DuplicateName(name, address),
                     "refusing a second machine named {name} at {address}, because that node is at {grpc}; rename the \
                      second machine, or run `lvsctl node remove {name}` if it is the replacement"
                 ))
@@ -74,6 +77,7 @@ mod tests {
     use lvsmesh_core::model::Role;
 
     use super::*;
+    use lvsmesh_core::node_fault::sentences;
 
     fn address(last_octet: u8) -> SocketAddr {
         SocketAddr::from(([192, 0, 2, last_octet], 7400))
@@ -89,10 +93,10 @@ mod tests {
         let (joins, now) = (JoinTracker::default(), Instant::now());
         let state = fleet_with_member_at(address(1));
         joins.record_refusal("lvs-1", address(9), now);
-        let warning = joins.warnings(&state, now + REFUSAL_TTL / 2).concat();
+        let warning = sentences(&joins.warnings(&state, now + REFUSAL_TTL / 2)).concat();
         assert!(warning.contains("named lvs-1 at 192.0.2.9:7400"), "{warning}");
-        assert_eq!(joins.warnings(&state, now + REFUSAL_TTL), [""; 0]);
-        assert_eq!(joins.warnings(&fleet_with_member_at(address(9)), now), [""; 0]);
+        assert_eq!(joins.warnings(&state, now + REFUSAL_TTL), []);
+        assert_eq!(joins.warnings(&fleet_with_member_at(address(9)), now), []);
     }
 
     #[test]

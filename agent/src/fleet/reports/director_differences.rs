@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use lvsmesh_core::doctor::{Check, Finding};
 use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::state::State;
-use lvsmesh_proto::internal::v1::SelfResponse;
 
 use super::node_status::{NodeResponses, successful_responses};
+use crate::fleet::reports::member_report::MemberReport;
 
 /// The reachable directors of one failover set, by name.
-type Directors<'a> = BTreeMap<&'a str, &'a SelfResponse>;
+type Directors<'a> = BTreeMap<&'a str, &'a MemberReport>;
 
 pub(crate) fn director_differences(
     state: &State,
@@ -45,8 +45,7 @@ pub(crate) fn director_differences(
 fn tracking_note(directors: &Directors<'_>, set: &SetName, scope: &str) -> Option<Finding> {
     let tracks = |name: &&str| {
         let response = directors[name];
-        response.status.as_ref().is_some_and(|status| !status.tracked.is_empty())
-            && !response.untracked_sets.contains(&set.to_string())
+        !response.status.tracked.is_empty() && !response.set(set).is_some_and(|it| it.is_untracked)
     };
     let (tracking, others): (Vec<&str>, Vec<&str>) = directors.keys().copied().partition(tracks);
     let model = tracking.first().filter(|_| !others.is_empty())?;
@@ -63,7 +62,7 @@ fn tracking_note(directors: &Directors<'_>, set: &SetName, scope: &str) -> Optio
 }
 
 fn timing_note<'a>(
-    voters: impl IntoIterator<Item = (&'a str, &'a SelfResponse)>,
+    voters: impl IntoIterator<Item = (&'a str, &'a MemberReport)>,
 ) -> Option<Finding> {
     let mut by_profile = BTreeMap::<&str, Vec<&str>>::new();
     for (name, response) in voters.into_iter().filter(|(_, it)| !it.timing_profile.is_empty()) {
@@ -90,16 +89,13 @@ mod tests {
 
     #[test]
     fn item_of_another_set_and_profile_of_an_older_agent_are_no_difference() {
-        let tracking = SelfResponse {
-            status: Some(NodeStatus {
-                tracked: vec![TrackedItem::default()],
-                ..NodeStatus::default()
-            }),
-            untracked_sets: vec!["db".to_owned()],
+        let mut tracking = MemberReport {
+            status: NodeStatus { tracked: vec![TrackedItem::default()], ..NodeStatus::default() },
             timing_profile: "relaxed".to_owned(),
-            ..SelfResponse::default()
+            ..MemberReport::default()
         };
-        let older = SelfResponse::default();
+        tracking.set_mut(&SetName::new("db")).is_untracked = true;
+        let older = MemberReport::default();
         let directors = Directors::from([("lvs-1", &tracking), ("lvs-2", &older)]);
         let note = tracking_note(&directors, &SetName::DEFAULT, "").unwrap();
         assert!(note.what.starts_with("nothing is tracked on lvs-2, unlike on lvs-1"), "{note}");
@@ -110,7 +106,7 @@ mod tests {
     #[test]
     fn voters_are_named_by_their_timing() {
         let [wan, fast] = ["wan", "fast"]
-            .map(|name| SelfResponse { timing_profile: name.into(), ..SelfResponse::default() });
+            .map(|name| MemberReport { timing_profile: name.into(), ..MemberReport::default() });
         let note = timing_note([("lvs-1", &wan), ("lvs-2", &wan), ("rs-1", &fast)]).unwrap();
         assert!(note.what.ends_with("differ: fast on rs-1; wan on lvs-1, lvs-2"), "{note}");
     }

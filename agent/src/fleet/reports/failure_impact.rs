@@ -204,13 +204,13 @@ pub(crate) fn critical_real_server_nodes(
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::kernel_target::service_keys;
-    use lvsmesh_proto::internal::v1::SelfResponse;
 
     use super::*;
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, active_active};
+    use crate::fleet::reports::member_report::MemberReport;
 
     /// Returns why `node` cannot be stopped after `change` to the responses of `lvs-1` and `lvs-2`.
-    fn stop_outage(node: NodeId, change: impl FnOnce(&mut [SelfResponse; 2])) -> Option<String> {
+    fn stop_outage(node: NodeId, change: impl FnOnce(&mut [MemberReport; 2])) -> Option<String> {
         let (fleet, mut responses) =
             (TestFleet::with_document(active_active::document()), active_active::statuses());
         change(&mut responses);
@@ -222,7 +222,8 @@ mod tests {
     #[test]
     fn outage_names_the_failover_set() {
         assert_eq!([LVS_1, LVS_2].map(|node| stop_outage(node, |_| {})), [None, None]);
-        let lacks_db = |responses: &mut [SelfResponse; 2]| responses[0].sets.clear();
+        let lacks_db =
+            |responses: &mut [MemberReport; 2]| responses[0].sets.retain(|set, _| set.is_default());
         assert_eq!(stop_outage(LVS_1, lacks_db), None);
         assert_eq!(
             stop_outage(LVS_2, lacks_db).as_deref(),
@@ -232,8 +233,8 @@ mod tests {
 
     #[test]
     fn standby_is_compared_with_the_holder_of_each_set() {
-        let awaits_db = |responses: &mut [SelfResponse; 2]| {
-            responses[0].awaiting_first_advert = vec!["db".into()];
+        let awaits_db = |responses: &mut [MemberReport; 2]| {
+            responses[0].groups["db"].view.awaits_first_advert = true;
         };
         assert!(stop_outage(LVS_2, awaits_db).unwrap().contains("network of VIP group db"));
 

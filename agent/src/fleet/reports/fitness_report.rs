@@ -7,16 +7,16 @@ mod parts;
 mod tests;
 
 use lvsmesh_core::failover::SenderId;
-use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
+use lvsmesh_core::failover::director_ranking::{Fitness, GroupFitness, Programs};
 use lvsmesh_core::failover::{Hold, NodeView};
 use lvsmesh_core::health::probes::HealthView;
 use lvsmesh_core::lease::wire::fleet_hash;
 use lvsmesh_core::model::{Document, NodeId};
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::script_output::without_script_output;
 use lvsmesh_proto::internal::v1::{FitnessReport, Links, Opinion, Senders};
 
 pub(crate) use self::inquiry::decode_inquiry;
-pub(crate) use self::named_sets::{set_reports, set_state};
 pub(crate) use self::parts::{Reassembler, split};
 use super::fleet_view::{hold_state, node_ids};
 
@@ -35,9 +35,9 @@ const FLAG_MEMBERS_ANSWER: u8 = 32;
 const FLAG_MEMBERS_SILENT: u8 = 64;
 const FLAG_HAS_CLIENTS: u8 = 128;
 
-/// Returns what a datagram, which is not encrypted, says of `reason`.
-fn truncate_reason(reason: &str) -> String {
-    without_script_output(reason)
+/// Returns what a datagram, which is not encrypted, says of `fault`.
+fn truncate_reason(fault: &NodeFault) -> String {
+    without_script_output(&fault.sentence)
         .char_indices()
         .take_while(|(offset, _)| *offset < MAX_REASON_LEN)
         .map(|(_, it)| it)
@@ -64,30 +64,18 @@ pub(crate) fn encode(
     document: &Document,
 ) -> FitnessReport {
     let groups = group_names(document);
-    let Fitness {
-        unclaimable,
-        incomplete,
-        connected,
-        reaches_members,
-        has_clients,
-        programs,
-        score,
-        real_servers,
-        log,
-        drained,
-        reaches_voters,
-    } = &node.fitness;
-    let flags = |group: &String| {
-        (FLAG_GROUP_UNCLAIMABLE * u8::from(unclaimable.contains_key(group)))
-            | (FLAG_ADDRESSES_REJECTED * u8::from(incomplete.contains_key(group)))
-            | (FLAG_ADVERTS_MISSING * u8::from(node.unadvertised.contains(group)))
-            | (FLAG_HAS_CLIENTS * u8::from(has_clients.contains(group)))
-            | connected
-                .get(group)
-                .map_or(0, |up| if *up { FLAG_UPLINK_UP } else { FLAG_UPLINK_DOWN })
+    let Fitness { groups: by_group, programs, score, real_servers, log, drained, reaches_voters } =
+        &node.fitness;
+    let flags = |name: &String| {
+        let GroupFitness { unclaimable, incomplete, connected, reaches_members, has_clients } =
+            &by_group[name];
+        (FLAG_GROUP_UNCLAIMABLE * u8::from(unclaimable.is_some()))
+            | (FLAG_ADDRESSES_REJECTED * u8::from(incomplete.is_some()))
+            | (FLAG_ADVERTS_MISSING * u8::from(node.groups[name].is_unadvertised))
+            | (FLAG_HAS_CLIENTS * u8::from(*has_clients))
+            | connected.map_or(0, |up| if up { FLAG_UPLINK_UP } else { FLAG_UPLINK_DOWN })
             | reaches_members
-                .get(group)
-                .map_or(0, |up| if *up { FLAG_MEMBERS_ANSWER } else { FLAG_MEMBERS_SILENT })
+                .map_or(0, |up| if up { FLAG_MEMBERS_ANSWER } else { FLAG_MEMBERS_SILENT })
     };
     let mut compact_fitness = Fitness {
         programs: programs.clone(),
@@ -97,7 +85,8 @@ pub(crate) fn encode(
         ..Fitness::default()
     };
     compact_fitness.log = log.as_ref().map(|_| String::new());
-    compact_fitness.score.lowered = score.lowered.as_deref().map(truncate_reason);
+    compact_fitness.score.lowered =
+        score.lowered.as_ref().map(truncate_reason).map(NodeFault::unclassified);
     let [uncalled, unheard] =
         [&node.unreachable, &node.unheard].map(|ids| ids.iter().map(|id| id.0).collect());
     let sets = node.sets.iter().map(|(set, report)| named_sets::encode(set, report, &node.fitness));
@@ -115,7 +104,7 @@ pub(crate) fn encode(
         commit: node.commit,
         links: Some(Links { uncalled, unheard }),
         fitness: Some(compact_fitness.into()),
-        failure: named_sets::failure_reason(programs).map(truncate_reason),
+        failure: programs.failure().map(truncate_reason),
         opinion: Some(without_reasons(real_servers)),
         groups_hash: fleet_hash(&groups.join(" ")),
         groups: groups.iter().take(MAX_GROUPS).map(flags).collect(),
@@ -135,7 +124,7 @@ pub(crate) fn decode(report: &FitnessReport, document: &Document, own: &Fitness)
     let groups = group_names(document);
     let links = report.links.clone().unwrap_or_default();
     let mut node = NodeView {
-        ineligible: (!report.eligible).then(String::new),
+        ineligible: (!report.eligible).then(NodeFault::default),
         fitness: report.fitness.clone().unwrap_or_default().into(),
         hold: hold_state(report.holding, report.leased),
         lowered: report.lowered,
@@ -154,7 +143,7 @@ pub(crate) fn decode(report: &FitnessReport, document: &Document, own: &Fitness)
     let fitness = &mut node.fitness;
     fitness.real_servers = report.opinion.clone().map(HealthView::from).unwrap_or_default();
     if let Some(reason) = &report.failure {
-        fitness.programs = Programs::Fail(reason.clone());
+        fitness.programs = Programs::Fail(NodeFault::unclassified(reason));
     }
     let group_flags: &[u8] =
         if report.groups_hash == fleet_hash(&groups.join(" ")) { &report.groups } else { &[] };
@@ -162,23 +151,25 @@ pub(crate) fn decode(report: &FitnessReport, document: &Document, own: &Fitness)
         let has_flag = |flag: u8, default: bool| {
             group_flags.get(index).map_or(default, |flags| flags & flag != 0)
         };
-        let fault = || (group.clone(), String::new());
-        fitness.unclaimable.extend(
-            has_flag(FLAG_GROUP_UNCLAIMABLE, own.unclaimable.contains_key(group)).then(fault),
-        );
-        fitness.incomplete.extend(
-            has_flag(FLAG_ADDRESSES_REJECTED, own.incomplete.contains_key(group)).then(fault),
-        );
-        fitness.connected.extend(
-            has_flag(FLAG_UPLINK_UP | FLAG_UPLINK_DOWN, false)
-                .then(|| (group.clone(), has_flag(FLAG_UPLINK_UP, false))),
-        );
-        fitness.reaches_members.extend(
-            has_flag(FLAG_MEMBERS_ANSWER | FLAG_MEMBERS_SILENT, false)
-                .then(|| (group.clone(), has_flag(FLAG_MEMBERS_ANSWER, false))),
-        );
-        fitness.has_clients.extend(has_flag(FLAG_HAS_CLIENTS, false).then(|| group.clone()));
-        node.unadvertised.extend(has_flag(FLAG_ADVERTS_MISSING, false).then(|| group.clone()));
+        let result = |answers: u8, is_silent: u8| {
+            has_flag(answers | is_silent, false).then(|| has_flag(answers, false))
+        };
+        let own = &own.groups[group];
+        let record = GroupFitness {
+            unclaimable: has_flag(FLAG_GROUP_UNCLAIMABLE, !own.can_claim())
+                .then(NodeFault::default),
+            incomplete: has_flag(FLAG_ADDRESSES_REJECTED, own.incomplete.is_some())
+                .then(NodeFault::default),
+            connected: result(FLAG_UPLINK_UP, FLAG_UPLINK_DOWN),
+            reaches_members: result(FLAG_MEMBERS_ANSWER, FLAG_MEMBERS_SILENT),
+            has_clients: has_flag(FLAG_HAS_CLIENTS, false),
+        };
+        if record != GroupFitness::default() {
+            fitness.groups[group] = record;
+        }
+        if has_flag(FLAG_ADVERTS_MISSING, false) {
+            node.groups[group].is_unadvertised = true;
+        }
     }
     node.sets = named_sets::decode(&report.sets, document, &node.fitness);
     node

@@ -4,21 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lvsmesh_core::failover::FleetView;
-use lvsmesh_core::failover::director_ranking::Fitness;
 use lvsmesh_core::fleet::membership;
 use lvsmesh_core::health::data_path::Fault;
 use lvsmesh_core::health::service_health::{Announced, Facts, Holder, Holding, silent_groups};
 use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::state::State;
-use lvsmesh_proto::internal::v1::{PathFault, SelfResponse};
+use lvsmesh_proto::internal::v1::PathFault;
 
 use super::fleet_view;
-use super::node_status::{
-    NodeResponses, holds_any_set, reported_holder, set_tracking_failure, successful_responses,
-};
+use super::node_status::{NodeResponses, reported_holder, successful_responses};
 use super::route_announcement_status::{director_routes, forwarding_directors};
 use super::trial_groups::trial_problems;
-use crate::fleet::sets::set_holders::{GroupReport, GroupReports};
+use crate::fleet::reports::member_report::MemberReport;
+use crate::fleet::sets::set_holders::{GroupReports, Responder};
 
 /// Collects the inputs for rating each service's health. `has_quorum` is whether most voters follow a leader.
 pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum: bool) -> Facts {
@@ -67,20 +65,16 @@ pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum
 }
 
 /// Collects the problems of a node as the holder of the set that `view` describes.
-fn holder_problems(state: &State, view: &FleetView, report: &GroupReport<'_>) -> Holder {
-    let (id, response) = (report.id, report.response);
-    let mut holder = Holder::of(view, id, Fitness::from(response));
-    if view.set.is_default() {
-        holder.unleased = !response.unleased.is_empty();
-        holder.failing = holder.failing.or_else(|| response.failed_repeat.clone());
-    } else {
-        let failed_repeat = response.failed_set_repeats.get(view.set.as_str());
-        holder.failing = set_tracking_failure(response, &view.set).or(failed_repeat).cloned();
+fn holder_problems(state: &State, view: &FleetView, (id, response): Responder<'_>) -> Holder {
+    let mut holder = Holder::of(view, id, &response.fitness());
+    holder.unleased = view.set.is_default() && response.unleased.is_some();
+    holder.failing = response.holder_failure(&view.set).map(ToString::to_string);
+    let claimed = response.claimed_groups().cloned().collect();
+    holder.silent = silent_groups(state, &view.set, &response.served, &claimed);
+    for (name, group) in response.groups.iter() {
+        holder.unconfirmed.extend(group.unconfirmed.clone().map(|it| (name.clone(), it)));
+        holder.incomplete.extend(group.address_fault(name).map(|it| (name.clone(), it.sentence)));
     }
-    let claimed = response.claimed_groups.iter().cloned().collect();
-    holder.silent = silent_groups(state, &view.set, &report.served, &claimed);
-    holder.unconfirmed.extend(response.unconfirmed_groups.clone());
-    holder.incomplete.extend(response.unserved_addresses.clone());
     holder.refused = response.refused.iter().cloned().collect();
     holder
 }
@@ -96,7 +90,7 @@ fn named_set_holdings(
     let mut by_holder = BTreeMap::<NodeId, Arc<Holding>>::new();
     let holding_of = |vip: &Vip| {
         let holding = match reports.holder(vip) {
-            Some(report) => Arc::clone(by_holder.entry(report.id).or_insert_with(|| {
+            Some(report @ (id, _)) => Arc::clone(by_holder.entry(id).or_insert_with(|| {
                 let contested = groups().filter(|it| reports.is_contested(it));
                 let contested = contested.map(|it| it.name.clone()).collect();
                 Arc::new(Holding::By(Holder { contested, ..holder_problems(state, view, report) }))
@@ -113,7 +107,7 @@ fn named_set_holdings(
 }
 
 pub(crate) fn path_faults_by_service<'a>(
-    responses: impl Iterator<Item = &'a SelfResponse>,
+    responses: impl Iterator<Item = &'a MemberReport>,
 ) -> BTreeMap<String, Fault> {
     let from_proto = |PathFault { service, clients_fail, message, fix, is_warning }| {
         (service, Fault { clients_fail, message, fix, is_warning })
@@ -123,13 +117,14 @@ pub(crate) fn path_faults_by_service<'a>(
 
 /// Returns the status of the node whose health checks are authoritative: the default set's holder, the leader, or else
 /// a named set's holder that runs its own.
-pub(crate) fn health_checker_status(responses: &NodeResponses) -> Option<&SelfResponse> {
+pub(crate) fn health_checker_status(responses: &NodeResponses) -> Option<&MemberReport> {
     let leaders =
         || successful_responses(responses).filter(|(id, response)| response.raft_leader == id.0);
     reported_holder(responses)
         .or_else(|| leaders().max_by_key(|(_, response)| response.raft_term))
         .or_else(|| {
-            successful_responses(responses).find(|(_, it)| holds_any_set(it) && it.checks.is_some())
+            successful_responses(responses)
+                .find(|(_, it)| it.holds_any_set() && it.checks.is_some())
         })
         .map(|(_, response)| response)
 }

@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::failover::director_ranking::Fitness;
 use lvsmesh_core::failover::{FleetView, Hold, NodeView};
 use lvsmesh_core::model::{NodeId, SetName};
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::state::State;
-use lvsmesh_proto::internal::v1::SelfResponse;
 
-use super::fitness_report::set_reports;
 use super::node_status::{
-    NodeResponses, holds_set, reported_holder, reported_set_holder, successful_responses,
+    NodeResponses, reported_holder, reported_set_holder, successful_responses,
 };
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::local::failover_readiness::missing_module;
+use crate::fleet::reports::member_report::MemberReport;
 use crate::fleet::sets::held_sets::groups_by_ipvs_service;
 
 pub(crate) const fn hold_state(holding: bool, leased: bool) -> Hold {
@@ -27,34 +28,34 @@ pub(crate) fn node_ids(numbers: &[u64]) -> BTreeSet<NodeId> {
     numbers.iter().copied().map(NodeId).collect()
 }
 
-pub(crate) fn node_view(response: &SelfResponse) -> NodeView {
-    let links = response.links.clone().unwrap_or_default();
-    let module =
-        response.missing_modules.first().map(|name| format!("the kernel module {name} is missing"));
+pub(crate) fn node_view(report: &MemberReport) -> NodeView {
+    let links = report.links.clone().unwrap_or_default();
+    let default_set = report.set(&SetName::DEFAULT).map(|set| &set.state);
+    let named_sets = report.set_states().filter(|(set, _)| !set.is_default());
+    let module = report.missing_modules.first().map(|name| missing_module(name));
     NodeView {
-        ineligible: (!response.eligible && !response.eligible_without_log)
-            .then(|| response.ineligible_reason.clone()),
-        fitness: Fitness::from(response),
-        hold: hold_state(response.holding, response.unleased.is_empty()),
-        lowered: false,
-        yielding: response.yielding,
-        commit: response.commit,
+        ineligible: default_set.and_then(|set| set.ineligible.clone()),
+        fitness: report.fitness(),
+        hold: hold_state(report.holds_default_set(), report.unleased.is_none()),
+        yielding: default_set.is_some_and(|set| set.is_partial),
+        commit: report.commit,
         unreachable: node_ids(&links.uncalled),
         unheard: node_ids(&links.unheard),
-        unadvertised: response.unadvertised.iter().cloned().collect(),
-        obstacle: module.or_else(|| response.lagging.then(|| LOG_LAG_WARNING.to_owned())),
-        awaiting_first_probe: response.awaiting_first_probe.iter().cloned().collect(),
-        awaiting_first_advert: response.awaiting_first_advert.iter().cloned().collect(),
-        learning: response.learning.iter().cloned().collect(),
-        is_waiting_to_vote: response.is_waiting_to_vote,
-        revision: response.status.as_ref().map_or(0, |status| status.revision),
-        sets: set_reports(response),
+        groups: report.groups.iter().map(|(name, group)| (name, group.view)).collect(),
+        obstacle: module.or_else(|| report.lagging.then(lagging_log)),
+        is_waiting_to_vote: report.is_waiting_to_vote,
+        revision: report.status.revision,
+        sets: named_sets.map(|(set, state)| (set.clone(), state.clone())).collect(),
         ..NodeView::default()
     }
 }
 
-pub(crate) const LOG_LAG_WARNING: &str =
-    "its Raft log lags behind the other voters; check its disk, firewall and MTU";
+pub(crate) fn lagging_log() -> NodeFault {
+    node_fault!(
+        LogLagging,
+        "its Raft log lags behind the other voters; check its disk, firewall and MTU"
+    )
+}
 
 /// Returns the view of the default set.
 pub(crate) fn from_responses(
@@ -94,21 +95,26 @@ pub(crate) fn set_view(
         sets_by_service.get(*key).map_or(set.is_default(), |other| *other == set)
             && holder.is_some_and(|it| !it.refused.contains(*key))
     };
-    let node = |(id, response): (NodeId, &SelfResponse)| {
+    let node = |(id, response): (NodeId, &MemberReport)| {
         let mut node = node_view(response);
         node.unreachable.retain(has_tested_links);
         node.unheard.retain(has_tested_links);
         // The holder sends adverts only for the groups that it has claimed.
-        node.awaiting_first_advert
-            .retain(|group| holder.is_some_and(|it| it.claimed_groups.contains(group)));
+        for (name, group) in node.groups.iter_mut() {
+            group.awaits_first_advert &= holder.is_some_and(|it| it.groups[name].is_claimed);
+        }
         if let Some(service) = response.refused.iter().find(is_served_by_holder) {
-            node.obstacle
-                .get_or_insert_with(|| format!("its kernel refuses the IPVS service {service}"));
+            node.obstacle.get_or_insert_with(|| {
+                node_fault!(
+                    ServiceRefused(service),
+                    "its kernel refuses the IPVS service {service}"
+                )
+            });
         }
         (id, node)
     };
     let relevant = successful_responses(responses)
-        .filter(|(id, response)| voters.contains(id) || holds_set(response, set));
+        .filter(|(id, response)| voters.contains(id) || response.holds(set));
     FleetView::of_set(state, voters, set, relevant.map(node).collect())
 }
 
@@ -122,7 +128,7 @@ pub(crate) fn liveness_evidence(
         return None;
     }
     // The link test takes longer to fail than the reports and adverts of a dead node take to expire.
-    let reports_broken_link = |response: &&SelfResponse| {
+    let reports_broken_link = |response: &&MemberReport| {
         response.links.as_ref().is_some_and(|links| links.uncalled.contains(&id.0))
     };
     let observers = || {

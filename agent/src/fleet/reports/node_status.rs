@@ -5,19 +5,18 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Discovered};
-use lvsmesh_core::fleet::peer_identity::Mismatch;
-use lvsmesh_core::health::probes::HealthView;
 use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_core::kernel_target::ListenAddress;
 use lvsmesh_core::model::{Member, NodeId, Role, SetName};
 use lvsmesh_proto::convert::{Entry, decode_entry};
 use lvsmesh_proto::internal::status::RaftRole;
-use lvsmesh_proto::internal::v1::{SelfRequest, SelfResponse};
+use lvsmesh_proto::internal::v1::SelfRequest;
 use lvsmesh_proto::v1;
 use tokio::task::JoinSet;
 
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::membership::removal_detection::query_incarnation;
+use crate::fleet::reports::member_report::MemberReport;
 use crate::raft::RaftStatus;
 use crate::transport::channels::one_line;
 use crate::transport::peer_error::{PeerError, PeerErrorKind};
@@ -44,73 +43,42 @@ impl NodeError {
 }
 
 /// Each queried member's status response, or why the query failed.
-pub type NodeResponses = BTreeMap<NodeId, Result<SelfResponse, NodeError>>;
+pub type NodeResponses = BTreeMap<NodeId, Result<MemberReport, NodeError>>;
 
 /// Iterates over the members that responded, with their status.
 pub(crate) fn successful_responses(
     responses: &NodeResponses,
-) -> impl Iterator<Item = (NodeId, &SelfResponse)> {
+) -> impl Iterator<Item = (NodeId, &MemberReport)> {
     responses.iter().filter_map(|(id, response)| Some((*id, response.as_ref().ok()?)))
 }
 
 /// Returns the node that reports itself as the holder. If there are several, prefers one with a lease, then the newest
 /// tenure.
-pub(crate) fn reported_holder(responses: &NodeResponses) -> Option<(NodeId, &SelfResponse)> {
+pub(crate) fn reported_holder(responses: &NodeResponses) -> Option<(NodeId, &MemberReport)> {
     successful_responses(responses)
-        .filter(|(_, response)| response.holding)
-        .max_by_key(|(_, response)| (response.unleased.is_empty(), response.epoch))
-}
-
-/// Whether the node that sent `response` holds `set`.
-pub(crate) fn holds_set(response: &SelfResponse, set: &SetName) -> bool {
-    if set.is_default() {
-        response.holding
-    } else {
-        response.sets.get(set.as_str()).is_some_and(|state| state.holding)
-    }
-}
-
-/// Whether the node that sent `response` holds the default set or a named one.
-pub(crate) fn holds_any_set(response: &SelfResponse) -> bool {
-    response.holding || response.sets.values().any(|state| state.holding)
+        .filter(|(_, response)| response.holds_default_set())
+        .max_by_key(|(_, response)| (response.unleased.is_none(), response.epoch))
 }
 
 /// Returns the node that reports itself as the holder of `set`.
 pub(crate) fn reported_set_holder<'a>(
     responses: &'a NodeResponses,
     set: &SetName,
-) -> Option<(NodeId, &'a SelfResponse)> {
+) -> Option<(NodeId, &'a MemberReport)> {
     if set.is_default() {
         return reported_holder(responses);
     }
-    successful_responses(responses).find(|(_, response)| holds_set(response, set))
-}
-
-/// Returns why the node that sent `response` cannot hold `set`, if it reports that.
-pub(crate) fn set_ineligibility<'a>(response: &'a SelfResponse, set: &SetName) -> Option<&'a str> {
-    if set.is_default() {
-        return (!response.eligible).then_some(response.ineligible_reason.as_str());
-    }
-    let state = response.sets.get(set.as_str())?;
-    Some(state.ineligible_reason.as_str()).filter(|reason| !reason.is_empty())
-}
-
-/// Returns why an unweighted tracked item of the named `set` fails on the node that sent `response`, if one does.
-pub(crate) fn set_tracking_failure<'a>(
-    response: &'a SelfResponse,
-    set: &SetName,
-) -> Option<&'a String> {
-    response.sets.get(set.as_str())?.failure.as_ref()
+    successful_responses(responses).find(|(_, response)| response.holds(set))
 }
 
 /// Returns the changes that the holders have applied locally but not yet committed to the Raft log.
 pub(crate) fn uncommitted_entries(responses: &NodeResponses) -> impl Iterator<Item = Entry> {
-    let holders = successful_responses(responses).filter(|(_, response)| holds_any_set(response));
+    let holders = successful_responses(responses).filter(|(_, response)| response.holds_any_set());
     holders.flat_map(|(_, response)| &response.uncommitted).filter_map(|it| decode_entry(it).ok())
 }
 
 /// Returns the discovery results that the node serves, and that the Raft log lacks.
-pub(crate) fn uncommitted_discovery(response: &SelfResponse) -> impl Iterator<Item = Discovered> {
+pub(crate) fn uncommitted_discovery(response: &MemberReport) -> impl Iterator<Item = Discovered> {
     response.uncommitted.iter().filter_map(|entry| {
         let Command::Discovered(result) = decode_entry(entry).ok()?.command else { return None };
         Some(result)
@@ -158,13 +126,11 @@ impl FleetHandle {
         // Standbys compare their health checks with the log, which may be behind the holder.
         let local_commands =
             uncommitted_entries(&responses).map(|entry| entry.command).collect::<Vec<_>>();
-        let statuses = responses.values_mut().flatten();
-        for wire in
-            statuses.flat_map(|it| it.opinion.iter_mut().chain(it.set_opinions.values_mut()))
-        {
-            let mut health_view = HealthView::from(wire.clone());
-            health_view.subtract_uncommitted_changes(&local_commands);
-            *wire = (&health_view).into();
+        for report in responses.values_mut().flatten() {
+            let of_sets = report.sets.values_mut().map(|set| &mut set.state.real_servers);
+            for results in report.health.iter_mut().chain(of_sets) {
+                results.subtract_uncommitted_changes(&local_commands);
+            }
         }
         responses
     }
@@ -172,9 +138,9 @@ impl FleetHandle {
     /// Queries the directors, and returns the one that reports holding the default set.
     pub(crate) async fn find_holder(&self) -> Option<NodeId> {
         let responses = self.query_directors().await;
-        responses
-            .into_iter()
-            .find_map(|(id, response)| response.is_ok_and(|status| status.holding).then_some(id))
+        responses.into_iter().find_map(|(id, response)| {
+            response.is_ok_and(|status| status.holds_default_set()).then_some(id)
+        })
     }
 
     /// Whether the agent of `member` answers a call.
@@ -189,31 +155,17 @@ impl FleetHandle {
     /// # Errors
     ///
     /// If the call fails or times out.
-    pub(crate) async fn query_status(&self, member: &Member) -> Result<SelfResponse, NodeError> {
+    pub(crate) async fn query_status(&self, member: &Member) -> Result<MemberReport, NodeError> {
         if member.id == self.identity.id {
             return Ok(self.local.status());
         }
         let mut peer = self.channels.peer_client(member);
         match tokio::time::timeout(self.timeouts.answer, peer.self_(SelfRequest {})).await {
-            Ok(Ok(response)) => check_responder(member, response.into_inner()),
+            Ok(Ok(response)) => Ok(response.into_inner().into()),
             Ok(Err(status)) => Err(PeerError::from_status(&status, self.identity.id)
                 .map_or_else(|| NodeError::Failed(one_line(&status)), NodeError::Peer)),
             Err(_) => Err(NodeError::Timeout(self.timeouts.answer)),
         }
-    }
-}
-
-/// Checks that a status response comes from `member`.
-pub(super) fn check_responder(
-    member: &Member,
-    response: SelfResponse,
-) -> Result<SelfResponse, NodeError> {
-    let (expected, found) =
-        (member.id, NodeId(response.status.as_ref().map_or(0, |status| status.id)));
-    if found == expected {
-        Ok(response)
-    } else {
-        Err(NodeError::Peer(Mismatch::OtherNode { expected, found }.into()))
     }
 }
 
@@ -274,6 +226,7 @@ mod tests {
     use crate::fleet::calls::call_error::CallError;
     use crate::transport::channels::Channels;
     use crate::transport::dial::Connector;
+    use lvsmesh_core::fleet::peer_identity::Mismatch;
 
     #[test]
     fn mismatch_is_the_same_error_whichever_node_detects_it() {

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use lvsmesh_core::command::{Announcement, Export, RouteReport};
 use lvsmesh_core::model::{Member, Vip};
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::routed_vips::{OrderRank, PacketRate, Session};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
@@ -76,13 +78,24 @@ impl OwnRoutes {
     }
 
     /// Returns one warning for each BGP session that is down, or the reason why the sessions are unknown.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<NodeFault> {
         match &self.bgp_sessions {
             None => Vec::new(),
-            Some(Err(reason)) => vec![format!("its BGP sessions are unknown: {reason}")],
+            Some(Err(reason)) => vec![node_fault!(
+                BgpSessionsUnknown(reason),
+                "its BGP sessions are unknown: {reason}"
+            )],
             Some(Ok(sessions)) => {
                 let down = sessions.iter().filter(|it| !it.is_established());
-                down.map(|it| format!("BGP session {} is down: {}", it.name, it.state)).collect()
+                down.map(|it| {
+                    node_fault!(
+                        BgpSessionDown(it.name, it.state),
+                        "BGP session {} is down: {}",
+                        it.name,
+                        it.state
+                    )
+                })
+                .collect()
             }
         }
     }
@@ -102,14 +115,16 @@ pub(crate) fn director_routes<'a>(
             ..v1::DirectorRoute::default()
         };
         let route = match responses.get(&member.id) {
-            Some(Ok(response)) => response.routes.get(&vip.name).cloned().unwrap_or_else(|| {
-                // An agent that has just restarted may still have its addresses.
-                let is_recorded = state.routes().get(&vip.name, &member.name).is_some();
-                placeholder_route(
-                    if is_recorded { "unknown" } else { Announcement::Withdrawn.name() },
-                    "its agent has not applied the group yet",
-                )
-            }),
+            Some(Ok(response)) => {
+                response.groups[&vip.name].route.as_deref().cloned().unwrap_or_else(|| {
+                    // An agent that has just restarted may still have its addresses.
+                    let is_recorded = state.routes().get(&vip.name, &member.name).is_some();
+                    placeholder_route(
+                        if is_recorded { "unknown" } else { Announcement::Withdrawn.name() },
+                        "its agent has not applied the group yet",
+                    )
+                })
+            }
             Some(Err(_)) | None => placeholder_route(
                 "unknown",
                 "its agent is unreachable; if the machine is still up, it keeps announcing its last known VIPs as spare (lower preference), even those since removed from the document",

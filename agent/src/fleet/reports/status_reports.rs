@@ -16,7 +16,7 @@ use tokio::time::{interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::node_status::{NodeResponses, check_responder};
+use super::node_status::NodeResponses;
 use super::status_report_store::StatusReports;
 use crate::fleet::changes::leader_task;
 use crate::fleet::handle::FleetHandle;
@@ -51,8 +51,9 @@ impl FleetHandle {
             let (known, missing): (Vec<Member>, Vec<Member>) =
                 reporting.into_iter().partition(|member| reports.contains_key(&member.id.0));
             let mut responses = self.query_nodes(missing).await;
-            responses
-                .extend(known.iter().filter_map(|it| Some((it.id, Ok(reports.remove(&it.id.0)?)))));
+            responses.extend(
+                known.iter().filter_map(|it| Some((it.id, Ok(reports.remove(&it.id.0)?.into())))),
+            );
             responses
         };
         let (mut responses, reported) = tokio::join!(self.query_nodes(direct), reported);
@@ -116,7 +117,7 @@ pub(crate) fn stream_own_status<T: Send + Sync>(
                 applied.mark_unchanged();
                 reconciled.mark_unchanged();
                 // Omit the clock reading: it differs every time, and a stored reading would be misleading.
-                let status = SelfResponse { unix_ms: 0, ..fleet.local.status() };
+                let status = SelfResponse { unix_ms: 0, ..fleet.local.status().into() };
                 if last.as_ref() != Some(&status) {
                     return Some((status.clone(), (fleet, applied, reconciled, Some(status))));
                 }
@@ -158,7 +159,6 @@ async fn receive_status_reports(fleet: FleetHandle, member: Member) {
         let mut peer = fleet.channels.peer_client(&member);
         let mut reports = peer.watch_self(SelfRequest {}).await?.into_inner();
         while let Some(report) = reports.message().await? {
-            let Ok(report) = check_responder(&member, report) else { break };
             fleet.reports.lock().insert(member.id, report);
         }
         Ok::<(), Status>(())

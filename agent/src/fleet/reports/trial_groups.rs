@@ -6,10 +6,10 @@ use lvsmesh_core::events::Fact;
 use lvsmesh_core::health::service_health::Reason;
 use lvsmesh_core::model::{AllowedDirectors, Vip};
 use lvsmesh_core::state::State;
-use lvsmesh_proto::internal::v1::TrialObservation;
 use lvsmesh_proto::v1;
 
-use super::node_status::NodeResponses;
+use super::node_status::{NodeResponses, successful_responses};
+use crate::fleet::reports::member_report::TrialServer;
 use crate::fleet::sets::set_holders::GroupReports;
 
 /// Returns the problem of each group on trial, by name.
@@ -33,20 +33,19 @@ pub(crate) fn assess_trial(
     if vip.is_routed() || !served_by.is_empty() {
         return (v1::VipTrial { served_by, pending: false }, None);
     }
-    let directors = reports.iter().filter_map(|report| {
-        let director =
-            state.member(report.id).filter(|it| allowed.may_hold(&vip.failover_set, it))?;
-        Some((director, report.response.trials.get(&vip.name)))
+    let directors = successful_responses(reports.responses).filter_map(|(id, report)| {
+        let director = state.member(id).filter(|it| allowed.may_hold(&vip.failover_set, it))?;
+        Some((director, report.groups[&vip.name].trial.as_ref().map(|it| &it.server)))
     });
     let mut pending = false;
     let mut causes = Vec::new();
     for (director, observation) in directors {
         match observation {
-            Some(it) if it.is_unserved => {
+            Some(TrialServer::Unserved) => {
                 return (v1::VipTrial::default(), Some(Reason::TrialUnserved));
             }
-            Some(it) if !it.unknown_reason.is_empty() => {
-                causes.push(format!("{}: {}", director.name, it.unknown_reason));
+            Some(TrialServer::Unknown(reason)) => {
+                causes.push(format!("{}: {reason}", director.name));
             }
             Some(_) | None => pending = true,
         }
@@ -92,23 +91,24 @@ fn is_address_of(state: &State, old: &str, new: &str) -> bool {
 
 /// Names the machines that serve the group, from the most precise kind of evidence that a director has.
 fn servers(state: &State, vip: &Vip, reports: &GroupReports<'_>) -> Vec<String> {
-    let observations =
-        || reports.iter().filter_map(|it| Some((it, it.response.trials.get(&vip.name)?)));
-    let with_address = observations()
-        .filter(|(report, _)| report.local_conflicts.contains(&vip.name))
-        .filter_map(|(report, _)| Some(state.member(report.id)?.name.clone()));
-    let reported = |field: fn(&TrialObservation) -> &String| {
-        observations().map(move |(_, it)| field(it).clone()).filter(|it| !it.is_empty())
-    };
     let member_name = |source: String| {
         let mut members = state.members();
         let member = members.find(|it| it.addresses.iter().any(|own| own.to_string() == source));
         member.map_or(source, |member| member.name.clone())
     };
-    let candidates: [BTreeSet<String>; 3] = [
-        with_address.collect(),
-        reported(|it| &it.advert_source).map(member_name).collect(),
-        reported(|it| &it.answering_mac).collect(),
-    ];
+    let [mut with_address, mut routers, mut hosts] = [const { BTreeSet::new() }; 3];
+    for (id, report) in reports.iter() {
+        let group = &report.groups[&vip.name];
+        let Some(trial) = &group.trial else { continue };
+        if group.has_local_conflict {
+            with_address.extend(state.member(id).map(|member| member.name.clone()));
+        }
+        match trial.server.clone() {
+            TrialServer::Router(source) => _ = routers.insert(member_name(source)),
+            TrialServer::Host(mac) => _ = hosts.insert(mac),
+            TrialServer::NotSeen | TrialServer::Unserved | TrialServer::Unknown(_) => {}
+        }
+    }
+    let candidates = [with_address, routers, hosts];
     candidates.into_iter().find(|names| !names.is_empty()).map(Vec::from_iter).unwrap_or_default()
 }

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::model::{Document, SetName};
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_proto::internal::v1::ExcludingItem;
 
 use super::results::{Reading, TrackedResults};
@@ -23,7 +25,7 @@ impl TrackedResults {
     }
 
     /// Returns the sets that an item with `sets` excludes this director from, each with the reason.
-    pub(crate) fn excluded_sets(&self) -> BTreeMap<SetName, String> {
+    pub(crate) fn excluded_sets(&self) -> BTreeMap<SetName, NodeFault> {
         let sets: BTreeSet<&SetName> = self.1.values().flatten().collect();
         sets.into_iter()
             .filter_map(|set| Some((set.clone(), self.of_set(set).ineligible_reason()?)))
@@ -90,7 +92,7 @@ impl TrackedResults {
 }
 
 /// Returns one warning for each failover set that `track` names and no VIP group is in.
-pub(crate) fn unknown_set_warnings(track: &Track, document: &Document) -> Vec<String> {
+pub(crate) fn unknown_set_warnings(track: &Track, document: &Document) -> Vec<NodeFault> {
     // A new fleet has no document yet.
     if document.vips.is_empty() {
         return Vec::new();
@@ -99,14 +101,18 @@ pub(crate) fn unknown_set_warnings(track: &Track, document: &Document) -> Vec<St
     let mut warnings = Vec::new();
     for (name, item) in &track.items {
         warnings.extend(item.sets.iter().filter(|set| !known.contains(*set)).map(|set| {
-            format!(
+            node_fault!(
+                UnknownTrackedSet(set, name),
                 "the tracked item `{name}` counts for all failover sets, because no VIP group is in its set `{set}`"
             )
         }));
     }
     let unknown = track.set_priorities.keys().filter(|set| !known.contains(*set));
     warnings.extend(unknown.map(|set| {
-        format!("`track.priority` names the failover set `{set}`, but no VIP group is in it")
+        node_fault!(
+            UnknownTrackedSet(set),
+            "`track.priority` names the failover set `{set}`, but no VIP group is in it"
+        )
     }));
     warnings
 }
@@ -118,6 +124,7 @@ mod tests {
     use super::*;
     use crate::config::Config;
     use crate::fixtures::{document_with_named_set, reference_document};
+    use lvsmesh_core::node_fault::sentences;
 
     fn track(lines: &str) -> Track {
         let text = format!(
@@ -143,11 +150,12 @@ mod tests {
 
         assert_eq!((tracked.programs(), tracked.ineligible_reason()), (Programs::Pass, None));
         assert_eq!(tracked.score(track.priority).effective(), Some(130));
-        assert_eq!(tracked.of_set(&db).programs(), Programs::Fail("a replica".into()));
+        let replica = tracked.warnings()[0].clone();
+        assert_eq!(tracked.of_set(&db).programs(), Programs::Fail(replica.clone()));
         assert_eq!(tracked.of_set(&db).score(track.priority_in(&db)).effective(), Some(100));
-        assert_eq!(tracked.excluded_sets(), BTreeMap::from([(db, "a replica".to_owned())]));
+        assert_eq!(tracked.excluded_sets(), BTreeMap::from([(db, replica)]));
         assert_eq!(tracked.common(), TrackedResults::default());
-        assert_eq!(tracked.warnings(), ["a replica", "cold"]);
+        assert_eq!(sentences(&tracked.warnings()), ["a replica", "cold"]);
         assert!(unknown_set_warnings(&track, &document_with_named_set()).is_empty());
     }
 
@@ -182,7 +190,10 @@ mod tests {
         let failure = ("503".to_owned(), Some(db.clone()));
         assert!(tracked.set_failing_scripts([("notify.script.a".to_owned(), failure)].into()));
         assert!(!tracked.assign_sets(&track(""), &document_with_named_set()));
-        assert_eq!((tracked.fault(), tracked.of_set(&db).fault()), (None, Some("503".to_owned())));
+        assert_eq!(
+            (tracked.fault(), tracked.of_set(&db).fault().unwrap().sentence),
+            (None, "503".to_owned())
+        );
         assert!(tracked.set_failing_scripts(BTreeMap::new()));
         assert_eq!(tracked, TrackedResults::default());
     }

@@ -4,8 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lvsmesh_core::failover::director_ranking::item_fault;
 use lvsmesh_core::failover::director_ranking::{Programs, Score};
 use lvsmesh_core::model::SetName;
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 
 use crate::config::Track;
 
@@ -73,12 +76,16 @@ impl TrackedResults {
     }
 
     /// Returns why this director is not eligible to hold the VIPs, if a mandatory item has not passed.
-    pub(crate) fn ineligible_reason(&self) -> Option<String> {
+    pub(crate) fn ineligible_reason(&self) -> Option<NodeFault> {
         self.default_set_items().find_map(|(name, reading)| {
             let Reading::Excludes(reason) = reading else { return None };
-            Some(reason.clone().unwrap_or_else(|| {
-                format!("the mandatory tracked item `{name}` has not passed yet")
-            }))
+            Some(match reason {
+                Some(reason) => item_fault(name, reason),
+                None => node_fault!(
+                    TrackedItemPending(name),
+                    "the mandatory tracked item `{name}` has not passed yet"
+                ),
+            })
         })
     }
 
@@ -87,23 +94,23 @@ impl TrackedResults {
     }
 
     /// Returns why this director should relinquish the VIPs: the first unweighted or mandatory item that fails.
-    pub(crate) fn fault(&self) -> Option<String> {
-        self.fault_reasons().next().cloned()
+    pub(crate) fn fault(&self) -> Option<NodeFault> {
+        self.fault_reasons().next()
     }
 
     /// Returns why this director should not receive the VIPs: a fault, or an item without a result.
     pub(crate) fn unready_reason(&self) -> Option<String> {
         let pending = self.default_set_items().find(|(_, reading)| reading.is_pending());
-        self.fault().or_else(|| {
+        self.fault().map(|fault| fault.sentence).or_else(|| {
             pending.map(|(name, _)| format!("the tracked program `{name}` has not passed yet"))
         })
     }
 
     /// Returns one warning for each failing item, weighted or not, in any failover set.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<NodeFault> {
         let all = self.select(|_| true);
         let weighted = all.priority_adjustments().filter_map(|(_, reason)| reason);
-        all.fault_reasons().chain(weighted).cloned().collect()
+        all.fault_reasons().chain(weighted).collect()
     }
 
     /// Returns each item's name, and its failure reason if it fails.
@@ -127,27 +134,23 @@ impl TrackedResults {
             failing: u32::try_from(self.fault_reasons().count()).unwrap_or(u32::MAX),
             priority,
             adjustment: self.priority_adjustments().map(|(weight, _)| weight).sum(),
-            lowered: self.priority_adjustments().find_map(|(_, reason)| reason.cloned()),
+            lowered: self.priority_adjustments().find_map(|(_, reason)| reason),
         }
     }
 
-    fn fault_reasons(&self) -> impl Iterator<Item = &String> {
-        self.default_set_items().filter_map(|(_, it)| {
-            if let Reading::Fails(reason) | Reading::Excludes(Some(reason)) = it {
-                Some(reason)
-            } else {
-                None
-            }
+    fn fault_reasons(&self) -> impl Iterator<Item = NodeFault> {
+        self.default_set_items().filter_map(|(name, it)| {
+            let (Reading::Fails(reason) | Reading::Excludes(Some(reason))) = it else {
+                return None;
+            };
+            Some(item_fault(name, reason))
         })
     }
 
-    fn priority_adjustments(&self) -> impl Iterator<Item = (i32, Option<&String>)> {
-        self.default_set_items().filter_map(|(_, it)| {
-            if let Reading::Adds(weight, reason) = it {
-                Some((*weight, reason.as_ref()))
-            } else {
-                None
-            }
+    fn priority_adjustments(&self) -> impl Iterator<Item = (i32, Option<NodeFault>)> {
+        self.default_set_items().filter_map(|(name, it)| {
+            let Reading::Adds(weight, reason) = it else { return None };
+            Some((*weight, reason.as_ref().map(|reason| item_fault(name, reason))))
         })
     }
 }

@@ -104,9 +104,9 @@ fn named_set_is_held_without_affecting_the_default_set() {
     neighbour.wait_for(Observed::Advert { priority: 199 });
     other.wait_for(HOLDING);
     wait_until("the claim is published", || {
-        holder.handle.outlook.borrow().claimed_groups().count() == 1
+        holder.handle.status.borrow().claimed_groups().count() == 1
     });
-    let status = holder.handle.outlook.borrow().clone();
+    let status = holder.handle.status.borrow().clone();
     assert!(status.sets[&db()].is_holding, "{status:?}");
     assert_eq!((status.unleased, status.claims_default_group), (None, false));
     assert_eq!(*holder.handle.tenure.borrow(), Tenure::None);

@@ -162,7 +162,7 @@ fn responder_answers_arp_without_adding_the_vip_to_the_interface() {
     client.assert_no_reply_for_vip();
     holder.elect_with_group(responder_group());
     assert!(!vip_is_on_interface(), "nothing is added to the interface");
-    let status = holder.handle.outlook.borrow().clone();
+    let status = holder.handle.status.borrow().clone();
     assert_eq!((status.answering, status.attached), ([ip(100)].into(), [].into()));
 
     client.broadcast_arp_request(VIP);
@@ -252,7 +252,7 @@ fn deposed_holder_stops_answering_arp() {
     let next = RaftView { term: 2, leader: Some(NodeId(2)), settled: false };
     holder.handle.inputs.send(Input::Raft(next));
     holder.wait_for_tenure(Tenure::None);
-    assert!(holder.handle.outlook.borrow().answering.is_empty());
+    assert!(holder.handle.status.borrow().answering.is_empty());
     client.assert_no_reply_for_vip();
     holder.stop();
 }
@@ -302,9 +302,9 @@ fn holder_does_not_answer_arp_while_yielding_to_a_foreign_master() {
     let holder = Holder::start();
     holder.elect_with_group(responder_group());
     neighbour.wait_for(Observed::Advert { priority: 200 });
-    assert_eq!(holder.handle.outlook.borrow().answering, [ip(100)].into());
+    assert_eq!(holder.handle.status.borrow().answering, [ip(100)].into());
     neighbour.commands.send(NeighbourCommand::SendAdvert(250)).unwrap();
-    wait_until("it is silent", || holder.handle.outlook.borrow().answering.is_empty());
+    wait_until("it is silent", || holder.handle.status.borrow().answering.is_empty());
     neighbour.commands.send(NeighbourCommand::SendArpRequest).unwrap();
     neighbour.assert_silence();
     assert_eq!(holder.handle.counters.answers_sent.get(), 0);
@@ -365,13 +365,13 @@ fn attach_mode_can_be_changed_while_holding() {
     inputs.send_command(LeaseCommand::Vips(vec![reference_vip()]));
     wait_until("the kernel has it", vip_is_on_interface);
     wait_until("the agent is unreachable", || {
-        let status = holder.handle.outlook.borrow();
+        let status = holder.handle.status.borrow();
         status.answering.is_empty() && status.attached == [ip(100)].into()
     });
     inputs.send_command(LeaseCommand::Vips(vec![responder_group()]));
     wait_until("the kernel does not have it", || !vip_is_on_interface());
     wait_until("the agent answers", || {
-        let status = holder.handle.outlook.borrow();
+        let status = holder.handle.status.borrow();
         status.attached.is_empty() && status.answering == [ip(100)].into()
     });
     holder.stop();

@@ -30,7 +30,13 @@ fn adverts_come_from_the_configured_source_while_the_machine_has_it() {
     };
     let holder = Holder::start();
     let has_warning = || {
-        holder.handle.outlook.borrow().faults.iter().any(|fault| fault.contains("`vrrp.sources`"))
+        holder
+            .handle
+            .status
+            .borrow()
+            .faults
+            .iter()
+            .any(|fault| fault.sentence.contains("`vrrp.sources`"))
     };
     let mut group = reference_vip();
     group.vrrp.sources = vec![ip(202), ip(201)];
@@ -67,7 +73,7 @@ fn label_is_set_changed_restored_and_removed_while_the_vip_is_held() {
     holder.handle.inputs.send_command(LeaseCommand::Vips(vec![labelled("web")]));
     wait_for_label("web");
     wait_until("a removal counts as drift again", || {
-        holder.handle.outlook.borrow().is_removal_drift(ip(100))
+        holder.handle.status.borrow().is_removal_drift(ip(100))
     });
     ip_command("addr del 192.168.3.100/32 dev eth0");
     wait_for_label("web");

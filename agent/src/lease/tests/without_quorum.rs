@@ -17,7 +17,7 @@ fn holder_without_quorum(neighbour: &Neighbour, policy: Policy) -> Holder {
 }
 
 fn unleased_policy(holder: &Holder) -> Option<Unleased> {
-    holder.handle.outlook.borrow().unleased
+    holder.handle.status.borrow().unleased
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn vrrp_fallback_holds_the_vip_without_quorum_unless_a_higher_priority_advertise
     holder.wait_for_tenure(Tenure::Holding { epoch: 1 });
     wait_until("it is said", || unleased_policy(&holder) == Some(Unleased::Sticky));
     // The priority in elections follows this.
-    let unleased_priority = || holder.handle.outlook.borrow().unleased_priority;
+    let unleased_priority = || holder.handle.status.borrow().unleased_priority;
     wait_until("the status has the advert priority", || unleased_priority() == Some(199));
 
     neighbour.commands.send(NeighbourCommand::SendAdvert(200)).unwrap();

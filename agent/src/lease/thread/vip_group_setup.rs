@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::model::Vip;
+use lvsmesh_core::node_fault;
 use lvsmesh_core::vip_engine::{
     Cleanup, Group, GroupId, Input, LocalAddresses, fenced_ipv6_lifetime,
 };
@@ -20,6 +21,7 @@ use crate::lease::advert_socket::AdvertKey;
 use crate::lease::interface::{Interface, ResolveError};
 use crate::lease::segment::{SegmentKey, segment_key};
 use crate::lease::vip_group::VipGroup;
+use crate::node::interface_faults::unusable_interface;
 
 /// Why sockets could not be opened.
 #[derive(Default)]
@@ -186,7 +188,11 @@ impl LeaseThread {
                 let outcome =
                     outcomes.entry(index).or_insert_with(|| self.remove_leftovers(index, &vips));
                 let reason = outcome.as_ref().err()?;
-                Some(format!("vips/{}: {name} cannot be used yet: {reason}", vip.name))
+                Some(node_fault!(
+                    InterfaceUnusable(vip.name, name, reason),
+                    "vips/{}: {name} cannot be used yet: {reason}",
+                    vip.name
+                ))
             };
             if let Some(fault) =
                 interface.filtered_advert_index().and_then(|it| fault(it, vip.advert_interface()))
@@ -292,14 +298,13 @@ impl LeaseThread {
         let interface = match found {
             // The old sockets still work if the lookup has failed, or if the new ones cannot be opened.
             Err(ResolveError::LookupFailed(_)) if unchanged.is_some() => return None,
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into_fault()),
             Ok(mut interface) => {
                 let advert_error =
                     interface.advert_key().and_then(|key| open_errors.advert_sockets.get(&key));
                 let advert_error = match (advert_error, vip.separate_advert_interface()) {
                     (Some(error), Some(name)) => {
-                        interface.advert_link =
-                            Err(format!("vips/{}: {name} cannot be used: {error}", vip.name));
+                        interface.advert_link = Err(unusable_interface(&vip.name, name, error));
                         None
                     }
                     (error, _) => error,
@@ -312,9 +317,7 @@ impl LeaseThread {
                 match open_errors.segments.get(&key).filter(|_| !is_covered).or(advert_error) {
                     None => Ok(interface),
                     Some(_) if keeps_interface => return None,
-                    Some(error) => {
-                        Err(format!("vips/{}: {} cannot be used: {error}", vip.name, vip.interface))
-                    }
+                    Some(error) => Err(unusable_interface(&vip.name, &vip.interface, error)),
                 }
             }
         };

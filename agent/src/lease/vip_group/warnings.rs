@@ -4,8 +4,11 @@ use std::net::IpAddr;
 
 use lvsmesh_core::doctor::STRANGER_REMEDY;
 use lvsmesh_core::doctor::network::vip_conflict_message;
+use lvsmesh_core::failover::GroupView;
 use lvsmesh_core::failover::SenderId;
 use lvsmesh_core::model::{Attach, Peers};
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::packet::arp::{DisplayMac, Mac};
 use lvsmesh_core::time::Mono;
@@ -14,10 +17,10 @@ use lvsmesh_core::vrrp::foreign_master_coexistence::State;
 use lvsmesh_core::vrrp::no_quorum_fallback;
 
 use super::{GroupContext, Operation, VipGroup};
-use crate::lease::status::{FilterFault, Foreign, LeaseStatus, Unleased};
+use crate::lease::status::{FilterFault, Foreign, GroupStatus, LeaseStatus, Unleased};
 
 impl VipGroup {
-    pub(in crate::lease) fn unclaimable_reason(&self, group: &Group) -> Option<String> {
+    pub(in crate::lease) fn unclaimable_reason(&self, group: &Group) -> Option<NodeFault> {
         let local_conflict =
             || self.local_conflict_warning(group).filter(|_| group.is_vetoed_locally());
         self.interface.as_ref().err().cloned().or_else(local_conflict)
@@ -42,51 +45,94 @@ impl VipGroup {
         status: &mut LeaseStatus,
     ) {
         let Some(group) = context.engine.group(self.id) else { return };
-        let name = || self.vip.name.clone();
+        let name = &self.vip.name;
+        let mut record = self.group_status(group, now);
         if self.interface.is_ok() {
             // A group is not armed if it was claimed before the filter was attached, or if the filter is full.
             let unarmed = (group.is_claimed() && !self.is_registered_in_filter())
                 .then_some(FilterFault::Unarmed);
             let fault =
                 self.filtered_ifindexes().find_map(|it| context.egress_filter.interface_fault(it));
-            match fault.or(unarmed) {
-                Some(fault) => status.gate_faults.insert(fault),
-                None => status.gated.insert(name()),
-            };
+            let fault = fault.or(unarmed);
+            record.is_gated = fault.is_none();
+            status.gate_faults.extend(fault);
         }
-        status.unclaimable.extend(self.unclaimable_reason(group).map(|fault| (name(), fault)));
-        let suggests_cut = group.is_missing_adverts(now) && self.advert_only_interface().is_none();
-        status.unadvertised.extend(suggests_cut.then(name));
-        status.awaiting_first_advert.extend(group.awaits_first_advert().then(name));
-        status.masters.insert(name(), group.master());
-        status.learning.extend(group.is_learning().then(name));
-        status.awaiting_previous_holder.extend(group.awaits_previous_holder(now).then(name));
-        status.local_conflicts.extend(group.local_conflict().map(|_| name()));
-        status.blocked.extend(blocked_reason(group, now).map(|reason| (name(), reason)));
-        status.occupants.extend(group.outside_occupant(now).map(|mac| (name(), mac)));
         status.faults.extend(self.interface.as_ref().err().cloned());
         status.faults.extend(self.local_conflict_warning(group));
-        let with_group = |fault: &String| format!("vips/{}: {fault}", self.vip.name);
-        status.faults.extend(self.errors.values().next().map(with_group));
-        status.faults.extend(self.advert_mismatches.warnings(now, &self.vip.name));
-        status.faults.extend(self.warnings(group, now, context).iter().map(with_group));
+        if let Some(error) = self.errors.values().next() {
+            status
+                .faults
+                .push(node_fault!(GroupOperationFailed(name, error), "vips/{name}: {error}"));
+        }
+        status.faults.extend(self.advert_mismatches.warnings(now, name));
+        status.faults.extend(self.warnings(group, now, context));
         self.add_claim_to_status(group, context, status);
-        if let Some(fault) = self.address_fault(group, context) {
-            let line = with_group(&fault);
-            status.faults.extend(group.local_conflict().is_none().then(|| line.clone()));
-            status.incomplete.insert(name(), line);
-            status.unserved_addresses.extend(group.is_claimed().then(|| (name(), fault)));
+        if group.is_claimed() {
+            self.add_address_conflicts(group, context, &mut record);
+        }
+        if let Some(reason) = self.address_fault(group, context) {
+            let fault = node_fault!(AddressRejected(name, reason), "vips/{name}: {reason}");
+            status.faults.extend(group.local_conflict().is_none().then(|| fault.clone()));
+            record.incomplete = Some(fault);
+            record.unserved_address = group.is_claimed().then_some(reason);
         }
         if let Ok(interface) = &self.interface {
             status.senders.extend([SenderId::of_mac(interface.mac)]);
             match &interface.advert_link {
                 Ok(link) => status.senders.extend([SenderId::of_source(link.source)]),
-                Err(fault) => status.faults.push(format!(
+                Err(fault) => status.faults.push(node_fault!(
+                    AdvertLinkUnusable(name, fault.id),
                     "{fault}, so it sends and receives no VRRP adverts for the group"
                 )),
             }
         }
-        self.add_routers_to_status(group, now, status);
+        if group.is_in_default_set() {
+            status.rival = status.rival.max(group.rival(now));
+            status.hears_member |= record.hears_member;
+        }
+        status.groups.insert(name.clone(), record);
+    }
+
+    /// Returns the part of the group's status that needs no socket or filter.
+    fn group_status(&self, group: &Group, now: Mono) -> GroupStatus {
+        let is_pending = group.is_partly_claimed() || group.is_about_to_claim();
+        GroupStatus {
+            claim: match (group.is_fully_claimed(), is_pending) {
+                (true, _) => Claim::Held(group.claim_number()),
+                (false, true) => Claim::Pending,
+                (false, false) => Claim::Released,
+            },
+            master: group.master(),
+            view: GroupView {
+                is_unadvertised: group.is_missing_adverts(now)
+                    && self.advert_only_interface().is_none(),
+                awaits_first_advert: group.awaits_first_advert(),
+                is_learning: group.is_learning(),
+                ..GroupView::default()
+            },
+            unclaimable: self.unclaimable_reason(group),
+            blocked: blocked_reason(group, now),
+            occupant: group.outside_occupant(now),
+            awaits_previous_holder: group.awaits_previous_holder(now),
+            has_local_conflict: group.local_conflict().is_some(),
+            hears_member: group.hears_member(now),
+            foreign: group.foreign_master(now).map(|master| Foreign {
+                source: master.source,
+                is_agent: group.is_unreported_agent(master.source),
+                priority: master.priority,
+                yielding: group.coexist().state() == State::Yielding,
+                misfit: self.advert_mismatches.description_for(master.source).map(str::to_owned),
+            }),
+            advert_rejection: group.advert_rejection(now).map(str::to_owned),
+            neighbour: group.unrelated_router(now).map(|router| Foreign {
+                source: router.source,
+                priority: router.priority,
+                yielding: false,
+                misfit: Some(UnrelatedRouter::DESCRIPTION.to_owned()),
+                is_agent: false,
+            }),
+            ..GroupStatus::default()
+        }
     }
 
     fn add_claim_to_status(
@@ -95,13 +141,6 @@ impl VipGroup {
         context: &GroupContext<'_>,
         status: &mut LeaseStatus,
     ) {
-        let is_pending = group.is_partly_claimed() || group.is_about_to_claim();
-        let claim = match (group.is_fully_claimed(), is_pending) {
-            (true, _) => Claim::Held(group.claim_number()),
-            (false, true) => Claim::Pending,
-            (false, false) => Claim::Released,
-        };
-        status.claims.insert(self.vip.name.clone(), claim);
         if group.is_partly_claimed() {
             status.partly_claimed.extend(&self.vip.addresses);
         }
@@ -128,47 +167,28 @@ impl VipGroup {
             status.attached.extend(added);
             status.relabelled.extend(&self.relabelled);
         }
+    }
+
+    /// Records the other hosts that use an address of the claimed group, and an address that could not be added.
+    fn add_address_conflicts(
+        &self,
+        group: &Group,
+        context: &GroupContext<'_>,
+        record: &mut GroupStatus,
+    ) {
         let conflict = group.conflicting_address().map(|(address, mac)| {
             let mac = mac.map(|mac| format!(" ({})", DisplayMac(mac))).unwrap_or_default();
             format!("another host answers ARP or NDP for {address}{mac}")
         });
         let stranger = group.strangers(context.clock.now()).next().map(describe_stranger);
-        let other_user = conflict.clone().or(stranger);
-        status.address_conflicts.extend(other_user.map(|it| (self.vip.name.clone(), it)));
+        record.address_conflict = conflict.clone().or(stranger);
         let error =
             self.errors.iter().find(|(operation, _)| matches!(operation, Operation::AddAddress(_)));
-        let reason = conflict.or_else(|| error.map(|(_, error)| error.clone()));
-        status.unserved_addresses.extend(reason.map(|reason| (self.vip.name.clone(), reason)));
-    }
-
-    fn add_routers_to_status(&self, group: &Group, now: Mono, status: &mut LeaseStatus) {
-        if group.is_in_default_set() {
-            status.rival = status.rival.max(group.rival(now));
-            status.hears_member |= group.hears_member(now);
-        }
-        status.member_adverts.extend(group.hears_member(now).then(|| self.vip.name.clone()));
-        let rejection = group.advert_rejection(now);
-        status.advert_rejections.extend(rejection.map(|it| (self.vip.name.clone(), it.to_owned())));
-        status.neighbours.extend(group.unrelated_router(now).map(|router| Foreign {
-            vip: self.vip.name.clone(),
-            source: router.source,
-            priority: router.priority,
-            yielding: false,
-            misfit: Some(UnrelatedRouter::DESCRIPTION.to_owned()),
-            is_agent: false,
-        }));
-        status.foreign.extend(group.foreign_master(now).map(|master| Foreign {
-            vip: self.vip.name.clone(),
-            source: master.source,
-            is_agent: group.is_unreported_agent(master.source),
-            priority: master.priority,
-            yielding: group.coexist().state() == State::Yielding,
-            misfit: self.advert_mismatches.description_for(master.source).map(str::to_owned),
-        }));
+        record.unserved_address = conflict.or_else(|| error.map(|(_, error)| error.clone()));
     }
 
     /// Returns a warning if another program on this machine has one of the VIPs.
-    fn local_conflict_warning(&self, group: &Group) -> Option<String> {
+    fn local_conflict_warning(&self, group: &Group) -> Option<NodeFault> {
         let address = group.local_conflict()?;
         let conflict = vip_conflict_message(address, &self.vip.interface);
         let advice = if group.answers_for(address) {
@@ -178,7 +198,12 @@ impl VipGroup {
         } else {
             "this node will not serve that address until it is removed"
         };
-        Some(format!("vips/{}: {conflict}; {advice}", self.vip.name))
+        let name = &self.vip.name;
+        let (is_answered, is_vetoed) = (group.answers_for(address), group.is_vetoed_locally());
+        Some(node_fault!(
+            LocalConflict(name, address, is_answered, is_vetoed),
+            "vips/{name}: {conflict}; {advice}"
+        ))
     }
 
     /// Returns the advert interface if missing adverts say nothing about the group's clients, or about a takeover.
@@ -186,20 +211,25 @@ impl VipGroup {
         self.vip.separate_advert_interface().filter(|_| !self.vip.probed().is_empty())
     }
 
-    /// Returns one-line warnings about adverts, foreign masters and arbiters.
-    fn warnings(&self, group: &Group, now: Mono, context: &GroupContext<'_>) -> Vec<String> {
+    /// Returns warnings about adverts, foreign masters and arbiters.
+    fn warnings(&self, group: &Group, now: Mono, context: &GroupContext<'_>) -> Vec<NodeFault> {
         let Ok(interface) = &self.interface else { return Vec::new() };
-        let (coexist, mut lines) = (group.coexist(), Vec::new());
+        let (name, coexist) = (&self.vip.name, group.coexist());
+        let mut faults = Vec::new();
         if let Some(link) = self.advert_only_interface().filter(|_| group.is_missing_adverts(now)) {
-            lines.push(format!("this director receives no VRRP adverts on {link}"));
+            faults.push(node_fault!(
+                AdvertsMissing(name, link),
+                "vips/{name}: this director receives no VRRP adverts on {link}"
+            ));
         }
         let sources = &self.vip.vrrp.sources;
         if let Ok(link) = &interface.advert_link
             && !sources.is_empty()
             && !sources.contains(&link.source)
         {
-            lines.push(format!(
-                "this machine has none of the addresses in `vrrp.sources`, so its adverts come from {}",
+            faults.push(node_fault!(
+                AdvertSourceUnlisted(name, link.source),
+                "vips/{name}: this machine has none of the addresses in `vrrp.sources`, so its adverts come from {}",
                 link.source
             ));
         }
@@ -207,37 +237,47 @@ impl VipGroup {
             && interface.advert_link.is_ok()
             && self.advert_destinations(context).is_empty()
         {
-            lines.push(
-                "unicast VRRP adverts have no recipient: no other director has an address in the same address family, \
-                 and `unicast_peers` is empty"
-                    .to_owned(),
-            );
+            faults.push(node_fault!(
+                AdvertsWithoutRecipient(name),
+                "vips/{name}: unicast VRRP adverts have no recipient: no other director has an address in the same \
+                 address family, and `unicast_peers` is empty"
+            ));
         }
-        lines.extend(interface.prefixes.fault.clone());
-        lines.extend(shared_vrid_warning(group));
-        lines.extend(
-            group.strangers(now).map(|it| format!("{}; {STRANGER_REMEDY}", describe_stranger(it))),
-        );
+        if let Some(error) = &interface.prefixes.fault {
+            faults.push(node_fault!(PrefixNotKept(name, error), "vips/{name}: {error}"));
+        }
+        if let Some((owner, warning)) = group.vrid_owner().zip(shared_vrid_warning(group)) {
+            faults.push(node_fault!(SharedVrid(name, owner.source), "vips/{name}: {warning}"));
+        }
+        for (mac, address) in group.strangers(now) {
+            faults.push(node_fault!(
+                Stranger(name, DisplayMac(mac), address),
+                "vips/{name}: {}; {STRANGER_REMEDY}",
+                describe_stranger((mac, address))
+            ));
+        }
         let is_used_without_adverts = coexist.is_occupied() && coexist.foreign(now).is_none();
         if let Some(claim) = group.last_address_claim().filter(|_| is_used_without_adverts) {
-            let claim = describe_claim(claim);
-            let wait = match group.waits_for_unadvertised_backup() {
+            let waits_for_backup = group.waits_for_unadvertised_backup();
+            let wait = match waits_for_backup {
                 true => {
                     ", and then for four advert intervals, in case it has a VRRP backup; `vrrp.coexist: contest` skips \
                      that wait"
                 }
                 false => "",
             };
-            lines.push(format!(
-                "{claim} but sends no VRRP adverts; not claiming the VIPs until it stops answering{wait}"
+            faults.push(node_fault!(
+                AddressInUse(name, claim.address, DisplayMac(claim.mac), waits_for_backup),
+                "vips/{name}: {} but sends no VRRP adverts; not claiming the VIPs until it stops answering{wait}",
+                describe_claim(claim)
             ));
         }
         if coexist.state() == State::Contesting {
-            lines.push(
-                "taking over from an external VRRP master: sending adverts, but not claiming the VIPs until it steps \
-                 down"
-                    .to_owned(),
-            );
+            faults.push(node_fault!(
+                Contesting(name),
+                "vips/{name}: taking over from an external VRRP master: sending adverts, but not claiming the VIPs \
+                 until it steps down"
+            ));
         }
         if let Some(source) = coexist.unyielding_master()
             && coexist.foreign(now).is_some_and(|master| master.source == source)
@@ -245,17 +285,21 @@ impl VipGroup {
             let reason = self.advert_mismatches.description_for(source).unwrap_or(
                 "its VRRP settings seem to match this group's; check the log on that machine",
             );
-            lines.push(format!("{source} ignores our higher-priority adverts: {reason}"));
-        }
-        if group.is_in_default_set() && group.needs_arbiter_to_take_over(now) {
-            let arbiters: Vec<String> =
-                interface.arbiters.iter().map(ToString::to_string).collect();
-            lines.push(format!(
-                "no quorum; will take over if no host answers ARP or NDP for the VIP and an arbiter is reachable ({})",
-                arbiters.join(", ")
+            faults.push(node_fault!(
+                AdvertsIgnored(name, source),
+                "vips/{name}: {source} ignores our higher-priority adverts: {reason}"
             ));
         }
-        lines
+        if group.is_in_default_set() && group.needs_arbiter_to_take_over(now) {
+            let arbiters =
+                Vec::from_iter(interface.arbiters.iter().map(ToString::to_string)).join(", ");
+            faults.push(node_fault!(
+                AwaitingArbiter(name, arbiters),
+                "vips/{name}: no quorum; will take over if no host answers ARP or NDP for the VIP and an arbiter is \
+                 reachable ({arbiters})"
+            ));
+        }
+        faults
     }
 }
 

@@ -23,7 +23,7 @@ use crate::external_clients::secret_files::Secrets;
 use crate::fleet::calls::director_heartbeat::send_to_leader;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local::local_service_health::Observer;
-use crate::fleet::reports::node_status::{holds_set, successful_responses};
+use crate::fleet::reports::node_status::successful_responses;
 use crate::notify::message::{Delivery, Message};
 use crate::notify::webhook::alertmanager::RESEND_INTERVAL;
 use crate::watch_channel::send_if_changed;
@@ -91,7 +91,7 @@ async fn observe(fleet: &FleetHandle, observer: &Observer, state: &State) -> Obs
     let responses = fleet.query_nodes(peers).await;
     let mut signs = local_signs(fleet, observer);
     for set in document.failover_sets() {
-        if successful_responses(&responses).any(|(_, response)| holds_set(response, set)) {
+        if successful_responses(&responses).any(|(_, response)| response.holds(set)) {
             signs.held_sets.insert(set.clone());
         }
     }
@@ -107,12 +107,12 @@ fn local_signs(fleet: &FleetHandle, observer: &Observer) -> HolderSigns {
             held_sets.insert(view.set.clone());
         }
     }
-    let lease = fleet.lease.outlook.borrow();
-    let foreign = lease.foreign.iter().map(|master| &master.vip);
+    let lease = fleet.lease.status.borrow();
+    let foreign = lease.groups_where(|it| it.foreign.is_some() || it.has_local_conflict);
     HolderSigns {
         held_sets,
-        advertised_groups: lease.member_adverts.clone(),
-        foreign_groups: foreign.chain(&lease.local_conflicts).cloned().collect(),
+        advertised_groups: lease.groups_where(|it| it.hears_member).cloned().collect(),
+        foreign_groups: foreign.cloned().collect(),
     }
 }
 

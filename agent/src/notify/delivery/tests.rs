@@ -1,5 +1,6 @@
 use lvsmesh_core::model::TlsFiles;
 use lvsmesh_core::model::WebhookFormat;
+use lvsmesh_core::node_fault::sentences;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
@@ -111,7 +112,7 @@ async fn each_webhook_gets_all_events_even_if_another_fails() {
     wait_for_delivery("open").await;
     // `/shut` fails the first POST, so this waits for the retry.
     wait_for_delivery("shut").await;
-    assert_eq!(failures.notification_warnings(), [""; 0]);
+    assert_eq!(failures.notification_warnings(), []);
     task.abort();
 
     let posts = posts.lock().unwrap().clone();
@@ -170,9 +171,12 @@ async fn rejected_message_does_not_block_later_messages() {
     let [warning] = &failures.notification_warnings()[..] else {
         panic!("{:?}", failures.notification_warnings())
     };
-    assert!(warning.contains("was dropped") && !warning.contains("picky"), "{warning}");
+    assert!(
+        warning.sentence.contains("was dropped") && !warning.sentence.contains("picky"),
+        "{warning}"
+    );
     emit_and_wait(Fact::Answers(WEB_1)).await;
-    assert_eq!(failures.notification_warnings(), [""; 0]);
+    assert_eq!(failures.notification_warnings(), []);
     task.abort();
     let posts = posts.lock().unwrap();
     let (_, _, last) = posts.iter().rfind(|(path, _, _)| path == "small").unwrap();
@@ -341,7 +345,7 @@ async fn mail_facts(to: &[&str], facts: Vec<Fact>) -> (Vec<usize>, Vec<String>, 
         attempts.push(count);
     }
     let mails = mails.lock().unwrap().clone();
-    (attempts, mails, sender.failures.notification_warnings().concat())
+    (attempts, mails, sentences(&sender.failures.notification_warnings()).concat())
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::failover::director_ranking::item_fault;
 use lvsmesh_core::model::SetName;
 use lvsmesh_core::notify::hooks::{Action, GroupScripts, NotifyState, Observation, Trigger};
 use lvsmesh_kernel::clock::raw_now;
@@ -167,9 +168,9 @@ impl GroupScriptDriver {
                 match (script.ensure, state.succeeded) {
                     (None, _) => {}
                     (Some(_), true) => {
-                        results
-                            .rerun_errors
-                            .extend(state.failure.map(|error| (group.to_owned(), error)));
+                        results.rerun_errors.extend(
+                            state.failure.map(|error| (group.to_owned(), item_fault(&key, &error))),
+                        );
                     }
                     (Some(_), false) => {
                         let reason =

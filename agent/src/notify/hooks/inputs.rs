@@ -50,7 +50,7 @@ impl Inputs {
             config: hooks.config.clone(),
             state: hooks.fleet.serving.subscribe(),
             groups_with_routes: hooks.groups_with_routes.subscribe(),
-            lease_status: hooks.fleet.lease.outlook.clone(),
+            lease_status: hooks.fleet.lease.status.clone(),
             node_report: hooks.node_report.clone(),
             tracked_items: hooks.tracked_items.subscribe(),
             authority: hooks.fleet.serving.authority(),
@@ -85,7 +85,7 @@ impl Inputs {
     /// Returns the group's claim state, counting both addresses and routes, and whether this node is eligible to serve
     /// it.
     pub(super) fn claim_and_eligibility(&self, group: &str, set: &SetName) -> (Claim, bool) {
-        let claim = self.lease_status.borrow().claims.get(group).copied();
+        let claim = self.lease_status.borrow().groups.get(group).map(|it| it.claim);
         let tracking_passes = self.tracked_items.borrow().of_set(set).fault().is_none();
         let (installed, report) = (self.has_routes(group), self.node_report.borrow());
         let is_unclaimable = report.unclaimable.contains_key(group);
@@ -105,7 +105,7 @@ impl Inputs {
     /// Whether another program on this machine holds the group. No script may then run for it, because that program
     /// runs its own, and one for `BACKUP` or `STOP` could stop what it serves.
     pub(super) fn is_held_by_other(&mut self, group: &str) -> bool {
-        match self.lease_status.borrow().masters.get(group) {
+        match self.lease_status.borrow().groups.get(group).map(|it| it.master) {
             Some(Master::LocalProgram) => _ = self.held_by_others.insert(group.to_owned()),
             Some(_) => _ = self.held_by_others.remove(group),
             None => {}
@@ -119,7 +119,7 @@ impl Inputs {
         let mut muted = MutedServices::default();
         let by_group = state.document().services_by_group();
         for vip in vips {
-            let is_known = self.lease_status.borrow().masters.contains_key(&vip.name);
+            let is_known = self.lease_status.borrow().groups.contains_key(&vip.name);
             if self.is_held_by_other(&vip.name) {
                 let services = by_group.get(&vip.name).into_iter().flatten();
                 muted.keys.extend(services.flat_map(|service| service_keys(service, vip)));

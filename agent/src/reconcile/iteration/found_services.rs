@@ -39,9 +39,9 @@ pub(super) struct FoundServices {
 }
 
 impl<K: Kernel> RoundRunner<K> {
-    pub(in crate::reconcile) fn set_masters(&mut self, masters: &BTreeMap<String, Master>) {
-        if self.found.masters != *masters {
-            self.found.masters.clone_from(masters);
+    pub(in crate::reconcile) fn set_masters(&mut self, masters: BTreeMap<String, Master>) {
+        if self.found.masters != masters {
+            self.found.masters = masters;
             self.found.have_masters_changed = true;
         }
     }

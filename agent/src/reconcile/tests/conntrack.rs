@@ -44,11 +44,11 @@ async fn unreadable_table_only_warns_and_one_failed_read_is_ignored() {
     machine.run_round(Tenure::None).await;
     machine.kernel.state().conntrack = ObservedConntrack::Unable("no nft".into());
     let report = machine.run_round_with_depth(Tenure::None, ReadDepth::FullTable).await;
-    assert_eq!(report.warnings, [""; 0]);
+    assert_eq!(report.warnings, []);
 
     let report = machine.run_round_with_depth(Tenure::None, ReadDepth::FullTable).await;
     assert!(report.converged && report.ineligible.is_none(), "{report:?}");
-    assert_eq!(report.warnings, ["`notrack` has no effect: no nft"]);
+    assert_eq!(sentences(&report.warnings), ["`notrack` has no effect: no nft"]);
     let severities: Vec<_> = report.obstacles.iter().map(|it| it.severity).collect();
     assert_eq!(severities, [Severity::Warning]);
 }

@@ -154,6 +154,6 @@ async fn standby_reports_a_fault_if_a_pool_has_an_address_that_it_did_not_declar
     machine.kernel.state().addresses.insert(in_pool);
     let faults = machine.run_round(Tenure::None).await.faults;
     let [fault] = faults.as_slice() else { panic!("{faults:?}") };
-    assert!(fault.starts_with("real server 192.168.3.3 is this director"), "{fault}");
-    assert_eq!(machine.run_round(HOLDING).await.faults, [""; 0]);
+    assert!(fault.sentence.starts_with("real server 192.168.3.3 is this director"), "{fault}");
+    assert_eq!(machine.run_round(HOLDING).await.faults, []);
 }

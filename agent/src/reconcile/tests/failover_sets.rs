@@ -71,9 +71,13 @@ async fn named_set_is_ready_after_its_table_and_is_cleared_on_shutdown() {
 async fn named_set_is_not_ready_before_the_reconciler_has_its_document() {
     let mut fixture = LoopFixture::start(LVS_2);
     fixture.set_tenures.send_replace([(db(), Tenure::Preparing { epoch: 4 })].into());
-    fixture.lease_status.send_modify(|status| status.faults.push("marker".into()));
     fixture
-        .wait_for_report("a round with the tenure", |report| report.warnings == ["marker"])
+        .lease_status
+        .send_modify(|status| status.faults.push(NodeFault::unclassified("marker")));
+    fixture
+        .wait_for_report("a round with the tenure", |report| {
+            sentences(&report.warnings) == ["marker"]
+        })
         .await;
     assert!(fixture.lease_commands.try_recv().is_err());
 
@@ -92,10 +96,13 @@ async fn missing_interface_counts_only_on_directors_of_the_set() {
     for (node_id, expected) in [(LVS_1, vec![]), (LVS_2, vec!["db"])] {
         let mut fixture = LoopFixture::start_with_document(node_id, document.clone());
         fixture.lease_status.send_modify(|status| {
-            status.unclaimable.insert("db".into(), "no interface eth9".into());
-            status.faults.push("marker".into());
+            status.groups.entry("db".into()).or_default().unclaimable =
+                Some(NodeFault::unclassified("no interface eth9"));
+            status.faults.push(NodeFault::unclassified("marker"));
         });
-        fixture.wait_for_report("a round", |report| report.warnings == ["marker"]).await;
+        fixture
+            .wait_for_report("a round", |report| sentences(&report.warnings) == ["marker"])
+            .await;
         let report = fixture.report.borrow().clone();
         assert!(report.converged && report.ineligible.is_none(), "{report:?}");
         let unclaimable: Vec<&str> = report.unclaimable.keys().map(String::as_str).collect();

@@ -39,7 +39,7 @@ impl Machine {
     }
 
     async fn run_under(&mut self, master: Master, tenure: Tenure) -> NodeReport {
-        self.runner.set_masters(&[("web".to_owned(), master)].into());
+        self.runner.set_masters([("web".to_owned(), master)].into());
         self.run_round(tenure).await
     }
 

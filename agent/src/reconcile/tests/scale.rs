@@ -154,7 +154,7 @@ async fn whole_table_is_reread_when_update_fails_on_stale_cache() {
     machine.fleet.apply_document(with_second_server_weight(document_with_services(100), 70, 9));
     let report = machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await;
     assert!(report.converged, "{report:?}");
-    assert_eq!(report.warnings, [""; 0], "the surprise is no failure any more");
+    assert_eq!(report.warnings, [], "the surprise is no failure any more");
     let table = machine.kernel.state().table.clone().unwrap();
     assert_eq!(table.len(), 100);
     assert_eq!(
@@ -175,7 +175,7 @@ async fn persistent_failure_is_retried_without_repeated_full_reads() {
         let report = machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await;
         assert!(!report.converged);
         assert_eq!(report.warnings.len(), 1, "{:?}", report.warnings);
-        assert!(report.warnings[0].contains("set service"), "{:?}", report.warnings);
+        assert!(report.warnings[0].sentence.contains("set service"), "{:?}", report.warnings);
         // Only the first round with this failure reads the whole table, retries and reads back.
         assert_eq!(machine.take_kernel_reads().whole, usize::from(round == 0), "round {round}");
     }
@@ -221,5 +221,5 @@ async fn long_failure_list_is_truncated_in_report() {
     assert!(!report.converged);
     assert_eq!(report.warnings.len(), 17, "{:?}", report.warnings);
     // Each service causes three failures: the service itself and its two skipped real servers.
-    assert_eq!(report.warnings.last().map(String::as_str), Some("and 284 more"));
+    assert_eq!(report.warnings[16].sentence, "and 284 more");
 }

@@ -2,22 +2,26 @@
 
 use std::time::SystemTime;
 
-use lvsmesh_proto::internal::v1::{Ends, SelfResponse};
+use lvsmesh_core::node_fault::FaultKind;
+use lvsmesh_core::node_fault::NodeFault;
+use lvsmesh_proto::internal::v1::Ends;
 use lvsmesh_proto::v1;
 
 use super::LocalNode;
+use crate::fleet::reports::member_report::MemberReport;
 use crate::pki::key_store::KeyStore;
 
 impl LocalNode {
-    pub(super) fn fill_credentials(&self, response: &mut SelfResponse) {
+    pub(super) fn fill_credentials(&self, response: &mut MemberReport) {
         response.certificate = self.certificate_status();
         response.lease_keys = self.lease_keyring.in_force();
         response.ending = self.certificate_expiry();
     }
 
     /// Returns the warning about certificates that expire soon.
-    pub(super) fn certificate_expiry_warning(&self) -> Option<String> {
-        self.credentials.as_ref()?.warning(SystemTime::now())
+    pub(super) fn certificate_expiry_warning(&self) -> Option<NodeFault> {
+        let warning = self.credentials.as_ref()?.warning(SystemTime::now())?;
+        Some(NodeFault::from_error(FaultKind::CertificateExpiry, warning))
     }
 
     /// Returns the upcoming certificate expiry, which the leader records as an event.

@@ -3,23 +3,24 @@
 use std::time::Duration;
 
 use lvsmesh_core::lease::{Profile, Span};
-use lvsmesh_proto::internal::v1::SelfResponse;
+use lvsmesh_core::model::SetName;
 use lvsmesh_proto::v1;
 
 use super::{LocalNode, Snapshot, millis};
-use crate::lease::{LeaseStatus, Tenure, Unleased};
+use crate::fleet::reports::member_report::GroupRecord;
+use crate::fleet::reports::member_report::MemberReport;
+use crate::lease::{LeaseStatus, Tenure};
 
 impl LocalNode {
-    pub(super) fn fill_lease(&self, snapshot: &Snapshot, response: &mut SelfResponse) {
+    pub(super) fn fill_lease(&self, snapshot: &Snapshot, response: &mut MemberReport) {
         let lease = &snapshot.lease;
         match snapshot.tenure {
             Tenure::None => {}
             Tenure::Preparing { epoch } => response.epoch = epoch,
             Tenure::Holding { epoch } => {
-                response.holding = true;
+                response.set_mut(&SetName::DEFAULT).state.is_holding = true;
                 response.epoch = epoch;
-                response.unleased =
-                    lease.unleased.map(Unleased::name).unwrap_or_default().to_owned();
+                response.unleased = lease.unleased;
                 response.lease_remaining_ms = millis(self.lease.remaining());
                 response.notes.extend(lease.lengthened_promise.clone());
             }
@@ -27,7 +28,6 @@ impl LocalNode {
         response.promise_ms = millis(self.lease.counters.promise.get());
         response.timing_profile = self.startup_config.beat.profile_name();
         response.is_waiting_to_vote = lease.is_waiting_to_vote;
-        response.gated = lease.gated.iter().cloned().collect();
         response.ungated_reason = ungated_reason(lease);
     }
 
@@ -48,21 +48,25 @@ impl LocalNode {
 }
 
 /// Reports which VIP groups this node has claimed, and what it sees of other machines on their segments.
-pub(super) fn fill_vip_groups(snapshot: &Snapshot, response: &mut SelfResponse) {
+/// Creates the groups' records, so it precedes the other functions that fill them.
+pub(super) fn fill_vip_groups(snapshot: &Snapshot, response: &mut MemberReport) {
     let lease = &snapshot.lease;
-    response.claimed_groups = lease.claimed_groups().cloned().collect();
-    response.blocked_groups = lease.blocked.clone().into_iter().collect();
-    response.unserved_addresses = lease.unserved_addresses.clone().into_iter().collect();
-    response.address_conflicts = lease.address_conflicts.clone().into_iter().collect();
-    response.unadvertised = lease.unadvertised.iter().cloned().collect();
-    response.awaiting_first_advert = lease.awaiting_first_advert.iter().cloned().collect();
-    response.learning = lease.learning.iter().cloned().collect();
-    response.yielding = lease.yielding;
+    response.set_mut(&SetName::DEFAULT).state.is_partial = lease.yielding;
     response.hears_member = lease.hears_member;
-    let priorities = lease.foreign.iter().map(|it| (it.vip.clone(), u32::from(it.priority)));
-    response.external_priorities.extend(priorities);
-    response.advert_rejections.extend(lease.advert_rejections.clone());
-    response.local_conflicts.extend(lease.local_conflicts.iter().cloned());
+    for (name, group) in &lease.groups {
+        response.groups[name] = GroupRecord {
+            view: group.view,
+            is_claimed: group.is_claimed(),
+            is_gated: group.is_gated,
+            blocked: group.blocked.clone(),
+            unserved_address: group.unserved_address.clone(),
+            address_conflict: group.address_conflict.clone(),
+            has_local_conflict: group.has_local_conflict,
+            external_priority: group.foreign.as_ref().map(|master| master.priority.into()),
+            advert_rejection: group.advert_rejection.clone(),
+            ..GroupRecord::default()
+        };
+    }
 }
 
 fn ungated_reason(lease: &LeaseStatus) -> String {

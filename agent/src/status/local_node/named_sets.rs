@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use lvsmesh_core::failover::SetReport;
 use lvsmesh_core::model::SetName;
-use lvsmesh_proto::internal::v1::SetState;
+use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 
 use super::LocalNode;
-use crate::fleet::reports::fitness_report::set_state;
 
 impl LocalNode {
     /// `is_lowered` and `is_outdated` are those of the ranking controller's last published view.
@@ -20,7 +20,7 @@ impl LocalNode {
         else {
             return reports;
         };
-        let statuses = self.lease.outlook.borrow().sets.clone();
+        let statuses = self.lease.status.borrow().sets.clone();
         let tracked = self.tracked_results.borrow().clone();
         let config = Arc::clone(&self.current_config.borrow());
         let health = self.observer.probe_results.borrow().by_set.clone();
@@ -55,9 +55,10 @@ impl LocalNode {
     }
 
     /// Returns a warning for each named set that this node holds with an outdated state.
-    pub(super) fn outdated_set_warnings(&self) -> Vec<String> {
+    pub(super) fn outdated_set_warnings(&self) -> Vec<NodeFault> {
         let warning = |set: SetName| {
-            format!(
+            node_fault!(
+                LogOutdated(set),
                 "it holds failover set {set}, but its Raft log lacks the latest changes, so drains and discovery \
                  results do not take effect there"
             )
@@ -67,22 +68,5 @@ impl LocalNode {
             .filter(|(_, it)| it.is_holding && it.is_outdated)
             .map(|(set, _)| warning(set))
             .collect()
-    }
-
-    /// Returns the entries of `SelfResponse.sets`.
-    pub(super) fn set_states(&self) -> Vec<(String, SetState)> {
-        let state = Arc::clone(&self.raft.state.borrow().state);
-        let awaiting = self.lease.outlook.borrow().awaiting_previous_holder.clone();
-        let to_entry = |(set, report): (SetName, SetReport)| {
-            let groups = state.document().groups_in(&set).map(|vip| &vip.name);
-            let groups = groups.filter(|group| report.is_holding && awaiting.contains(*group));
-            let entry = SetState {
-                failback: self.failback.status_in(&set),
-                awaiting_groups: groups.cloned().collect(),
-                ..set_state(&report)
-            };
-            (set.to_string(), entry)
-        };
-        self.named_set_reports().into_iter().map(to_entry).collect()
     }
 }

@@ -1,11 +1,13 @@
 //! Tests of the status of a fleet in which `lvs-1` holds the default failover set, and `lvs-2` the set `db`.
 
+use lvsmesh_core::failover::director_ranking::Programs;
 use lvsmesh_core::model::{SetName, Vip};
-use lvsmesh_proto::internal::v1::SetState;
 
 use super::summaries::{outline, refused, states};
 use super::*;
 use crate::fixtures::document_with_named_set;
+use crate::fleet::reports::member_report::MemberReport;
+use crate::fleet::reports::member_report::SetRecord;
 
 fn fleet_with(change: impl FnOnce(&mut Document)) -> (TestFleet, NodeResponses) {
     let mut document = document_with_named_set();
@@ -18,10 +20,15 @@ fn fleet_with(change: impl FnOnce(&mut Document)) -> (TestFleet, NodeResponses) 
     (fleet, responses)
 }
 
-fn set_db(response: &mut SelfResponse, holding: bool) {
-    response.sets.insert("db".into(), SetState { holding, ..SetState::default() });
-    response.vips_attached.retain(|address| *address != ip(110).to_string());
-    response.vips_attached.extend(holding.then(|| ip(110).to_string()));
+fn db(response: &mut MemberReport) -> &mut SetRecord {
+    response.set_mut(&SetName::new("db"))
+}
+
+fn set_db(response: &mut MemberReport, holding: bool) {
+    db(response).is_candidate = true;
+    db(response).state.is_holding = holding;
+    response.served.remove(&ip(110));
+    response.served.extend(holding.then(|| ip(110)));
 }
 
 /// Returns each group as `NAME HOLDER VERDICT REASON`.
@@ -43,7 +50,7 @@ fn holder_of_a_named_set_is_healthy_without_a_lease() {
     let (fleet, mut responses) = fleet_with(|_| {});
     let failback = v1::FailbackStatus { to: "lvs-1".into(), ..v1::FailbackStatus::default() };
     edit_response(&mut responses, LVS_2, |it| {
-        it.sets.get_mut("db").unwrap().failback = Some(failback);
+        db(it).failback = Some(failback);
     });
     let status = build_status(&fleet, &responses);
     assert_eq!(groups(&status), ["web lvs-1 serving", "db lvs-2 serving"]);
@@ -61,22 +68,19 @@ fn holder_of_a_named_set_is_healthy_without_a_lease() {
 fn silent_holder_has_a_reason_unless_it_yields() {
     for (index, holder, group) in [(0, LVS_1, "web"), (1, LVS_2, "db")] {
         let (fleet, mut responses) = fleet_with(|_| {});
-        let mut reason_after = |change: &dyn Fn(&mut SelfResponse)| {
+        let mut reason_after = |change: &dyn Fn(&mut MemberReport)| {
             edit_response(&mut responses, holder, change);
             build_status(&fleet, &responses).vips[index].unclaimed_reason.clone()
         };
         assert_eq!(reason_after(&|_| {}), "");
-        assert_eq!(
-            reason_after(&|it| it.vips_attached.clear()),
-            "it has not claimed the group yet"
-        );
-        assert_eq!(reason_after(&|it| it.external_priorities.extend([(group.into(), 100)])), "");
+        assert_eq!(reason_after(&|it| it.served.clear()), "it has not claimed the group yet");
+        assert_eq!(reason_after(&|it| it.groups[group].external_priority = Some(100)), "");
     }
 }
 
 #[test]
 fn named_set_without_one_working_holder_is_not_serving() {
-    let status_after = |id: NodeId, change: fn(&mut SelfResponse)| {
+    let status_after = |id: NodeId, change: fn(&mut MemberReport)| {
         let (fleet, mut responses) = fleet_with(|_| {});
         edit_response(&mut responses, id, change);
         let status = build_status(&fleet, &responses);
@@ -91,13 +95,13 @@ fn named_set_without_one_working_holder_is_not_serving() {
     assert!(outline(&split).contains("the fleet is split: lvs-1 and lvs-2 hold the same VIPs"));
 
     let failing = status_after(LVS_2, |it| {
-        it.sets.get_mut("db").unwrap().failure = Some("no primary".into());
+        db(it).state.programs = Programs::Fail(fault("no primary"));
     });
     assert_eq!(groups(&failing)[1], "db lvs-2 unknown tracked-item-fails");
 
     let yielding = status_after(LVS_2, |it| {
         set_db(it, false);
-        it.external_priorities.insert("db".into(), 150);
+        it.groups["db"].external_priority = Some(150);
     });
     assert_eq!(groups(&yielding)[1], "db unknown vip-silent");
     assert!(outline(&yielding).contains("another VRRP router has db"));
@@ -126,7 +130,7 @@ fn leader_of_a_fleet_with_only_named_sets_is_a_standby() {
     });
     // A named set needs no Raft log.
     edit_response(&mut responses, LVS_1, |it| {
-        (it.eligible, it.eligible_without_log) = (false, true);
+        it.log_error = Some("disk full".into());
     });
     let status = build_status(&fleet, &responses);
     assert_eq!(groups(&status), ["db lvs-2 serving"]);
@@ -134,7 +138,7 @@ fn leader_of_a_fleet_with_only_named_sets_is_a_standby() {
     assert!(!has_warning(&status, "cannot hold"), "{:?}", status.warnings);
 
     edit_response(&mut responses, LVS_1, |it| {
-        it.sets.get_mut("db").unwrap().ineligible_reason = "no primary".into();
+        db(it).state.ineligible = Some(fault("no primary"));
     });
     let status = build_status(&fleet, &responses);
     assert_eq!(states(&status), ["not ready", "holder", ""]);
@@ -148,16 +152,16 @@ fn group_on_another_director_is_a_waiting_move_or_a_split_set() {
         document.vips.push(Vip { failover_set: SetName::new("db"), ..vip });
     });
     edit_response(&mut responses, LVS_1, |it| {
-        it.vips_attached.push(ip(111).to_string());
-        it.claimed_groups = vec!["dns".into()];
-        it.status.as_mut().unwrap().revision = 0;
+        it.served.insert(ip(111));
+        it.groups["dns"].is_claimed = true;
+        it.status.revision = 0;
     });
     let status = build_status(&fleet, &responses);
     let reason = "the move to failover set db waits for lvs-1, which has not applied revision 1";
     assert_eq!(status.vips[2].unclaimed_reason, reason);
     assert!(has_warning(&status, reason), "{:?}", status.warnings);
 
-    edit_response(&mut responses, LVS_1, |it| it.sets.get_mut("db").unwrap().holding = true);
+    edit_response(&mut responses, LVS_1, |it| db(it).state.is_holding = true);
     let status = build_status(&fleet, &responses);
     assert_eq!(groups(&status)[1..], ["db lvs-2 serving", "dns lvs-1 serving"]);
     assert!(
@@ -175,8 +179,8 @@ fn director_need_not_reach_the_pools_of_a_set_that_it_may_not_hold() {
     for (directors, is_reported) in [(vec![], true), (vec!["lvs-2".into()], false)] {
         let (fleet, mut responses) = fleet_with(|it| it.vips[1].directors = directors);
         edit_response(&mut responses, LVS_1, |it| {
-            it.opinion = Some((&view).into());
-            it.set_opinions.insert("db".into(), (&view).into());
+            it.health = Some(view.clone());
+            db(it).state.real_servers = view.clone();
         });
         assert_eq!(
             has_warning(&build_status(&fleet, &responses), "lvs-1 does not reach"),
@@ -188,21 +192,23 @@ fn director_need_not_reach_the_pools_of_a_set_that_it_may_not_hold() {
 #[test]
 fn takeover_obstacle_is_the_gravest_one_of_that_group() {
     let (fleet, mut responses) = fleet_with(|_| {});
-    let mut obstacle_after = |id: NodeId, change: fn(&mut SelfResponse)| {
+    let mut obstacle_after = |id: NodeId, change: fn(&mut MemberReport)| {
         edit_response(&mut responses, id, change);
         let mut status = build_status(&fleet, &responses);
         assert_eq!(status.vips[0].takeover_obstacle, None);
         status.vips.remove(1).takeover_obstacle.unwrap_or_default()
     };
-    let exclude: fn(&mut SelfResponse) =
-        |it| it.sets.get_mut("db").unwrap().ineligible_reason = "no primary".into();
+    let exclude: fn(&mut MemberReport) = |it| db(it).state.ineligible = Some(fault("no primary"));
     assert_eq!(obstacle_after(LVS_2, |it| set_db(it, false)).kind, "");
     assert_eq!(obstacle_after(LVS_1, exclude).kind, "", "one director is enough");
-    assert_eq!(obstacle_after(LVS_1, |it| it.local_conflicts.push("db".into())).kind, "no-adverts");
-    let heard = obstacle_after(LVS_2, |it| it.external_priorities.extend([("db".into(), 150)]));
+    assert_eq!(
+        obstacle_after(LVS_1, |it| it.groups["db"].has_local_conflict = true).kind,
+        "no-adverts"
+    );
+    let heard = obstacle_after(LVS_2, |it| it.groups["db"].external_priority = Some(150));
     assert_eq!(heard.kind, "");
     let rejected =
-        obstacle_after(LVS_2, |it| it.advert_rejections.extend([("db".into(), "password".into())]));
+        obstacle_after(LVS_2, |it| it.groups["db"].advert_rejection = Some("password".into()));
     assert_eq!(rejected.kind, "adverts-rejected");
     assert_eq!(
         obstacle_after(LVS_2, exclude).message,

@@ -5,6 +5,8 @@ use lvsmesh_core::health::service_health::{Facts, Holder, Holding};
 use lvsmesh_proto::internal::v1::Links;
 
 use super::*;
+use crate::fleet::reports::member_report::MemberReport;
+use crate::lease::Unleased;
 use crate::transport::peer_error::{PeerError, PeerErrorKind};
 
 fn summary(status: &StatusResponse) -> &v1::Summary {
@@ -26,7 +28,7 @@ pub(super) fn states(status: &StatusResponse) -> Vec<&str> {
     status.nodes.iter().map(|node| node.state.as_str()).collect()
 }
 
-pub(super) fn refused() -> Result<SelfResponse, NodeError> {
+pub(super) fn refused() -> Result<MemberReport, NodeError> {
     let message = "connection refused".to_owned();
     Err(NodeError::Peer(PeerError { kind: PeerErrorKind::NoAgent, message }))
 }
@@ -60,7 +62,7 @@ fn director_without_a_vote_is_not_ready() {
 #[test]
 fn lost_majority_is_one_cause() {
     let fleet = TestFleet::new();
-    let alone = SelfResponse { raft_leader: 0, ..follower_response(1) };
+    let alone = MemberReport { raft_leader: 0, ..follower_response(1) };
     let responses =
         NodeResponses::from([(LVS_1, refused()), (LVS_2, Ok(alone)), (WEB_1, refused())]);
     let status = build_status(&fleet, &responses);
@@ -80,10 +82,9 @@ fn ineligible_standby_is_one_cause_and_other_warnings_stay_visible() {
     let fleet = TestFleet::new();
     let mut responses = healthy_responses(&fleet);
     edit_response(&mut responses, LVS_2, |response| {
-        (response.eligible, response.ineligible_reason) = (false, "eth0 has no carrier".into());
-        let node = response.status.as_mut().unwrap();
-        node.warnings = vec!["eth0 has no carrier".into(), "agent.toml is invalid".into()];
-        node.foreign = vec!["tcp 192.0.2.9:25".into()];
+        default_set(response).ineligible = Some(fault("eth0 has no carrier"));
+        response.warnings = vec![fault("eth0 has no carrier"), fault("agent.toml is invalid")];
+        response.status.foreign = vec!["tcp 192.0.2.9:25".into()];
     });
     let status = build_status(&fleet, &responses);
     insta::assert_snapshot!(outline(&status), @r"
@@ -102,13 +103,16 @@ fn ineligible_standby_is_one_cause_and_other_warnings_stay_visible() {
 fn two_holders_are_a_split_but_a_leftover_address_is_not() {
     let fleet = TestFleet::new();
     let mut responses = healthy_responses(&fleet);
-    edit_response(&mut responses, LVS_2, |it| it.vips_attached = vec![ip(100).to_string()]);
+    edit_response(&mut responses, LVS_2, |it| it.served = [ip(100)].into());
     let status = build_status(&fleet, &responses);
     assert!(summary(&status).causes[0].what.contains("also configured on lvs-2"));
     assert!(outline(&status).starts_with("degraded: lvs-1 serves web"), "{status:?}");
     assert_eq!(states(&status), ["holder", "standby", ""]);
 
-    edit_response(&mut responses, LVS_2, |it| (it.holding, it.unleased) = (true, "sticky".into()));
+    edit_response(&mut responses, LVS_2, |it| {
+        default_set(it).is_holding = true;
+        it.unleased = Some(Unleased::Sticky);
+    });
     let status = build_status(&fleet, &responses);
     let causes: Vec<&str> = summary(&status).causes.iter().map(|it| it.what.as_str()).collect();
     assert_eq!(causes, ["the fleet is split: lvs-1 and lvs-2 hold the same VIPs"]);
@@ -167,7 +171,7 @@ fn drained_director_is_a_note_unless_it_still_holds() {
         let drain = Some(Drain { author, unix_ms: 0, message, for_reboot: false, closed: false });
         fleet.apply_command(Command::DrainDirector { name: name.into(), drain });
         let mut responses = healthy_responses(&fleet);
-        edit_response(&mut responses, id, |it| it.fitness.get_or_insert_default().drained = true);
+        edit_response(&mut responses, id, |it| it.is_drained = true);
         build_status(&fleet, &responses)
     };
     for (name, id, weight) in [("lvs-1", LVS_1, "trouble"), ("lvs-2", LVS_2, "note")] {
@@ -196,7 +200,7 @@ fn broken_link_is_the_one_cause_of_a_lost_quorum_and_lease() {
     for (links, port) in cases {
         let mut responses = healthy_responses(&fleet);
         edit_response(&mut responses, LVS_1, |it| {
-            (it.links, it.unleased) = (Some(Links::default()), "sticky".into());
+            (it.links, it.unleased) = (Some(Links::default()), Some(Unleased::Sticky));
         });
         edit_response(&mut responses, LVS_2, |it| (it.links, it.raft_leader) = (Some(links), 0));
         let status = fleet_status(&fleet.state, &raft, &responses, "lvs-1");
@@ -221,8 +225,9 @@ fn fault_of_both_directors_is_one_cause_and_a_recent_revision_is_named() {
     let mut responses = healthy_responses(&fleet);
     for id in [LVS_1, LVS_2] {
         edit_response(&mut responses, id, |it| {
-            (it.holding, it.vips_attached) = (false, Vec::new());
-            (it.eligible, it.ineligible_reason) = (false, "no interface ens192".into());
+            default_set(it).is_holding = false;
+            it.served.clear();
+            default_set(it).ineligible = Some(fault("no interface ens192"));
         });
     }
     let outline_after = |responses: &NodeResponses, minutes: u64| {

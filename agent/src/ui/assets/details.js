@@ -131,14 +131,15 @@ function impactSection(fleet, { stop_outage: stopOutage, stop_warning: stopWarni
 }
 
 function warningSection(fleet, node) {
-  const causes = causesOfNode(fleet, node.name).map(({ what }) => what);
-  const itemReasons = node.tracked.map(({ reason }) => reason).filter(Boolean);
-  const lines = [];
-  // The sources overlap, and a tracked item's failure is shown with the item.
-  for (const line of [...causes, ...node.warnings, node.unready, node.sign_of_life].filter(Boolean))
-    if (!lines.some((shown) => shown.includes(line)) && !itemReasons.some((reason) => line.includes(reason)))
-      lines.push(line);
-  if (!lines.length) return itemReasons.length ? "" : section("Warnings", mutedText("None"));
+  const causes = causesOfNode(fleet, node.name);
+  // A tracked item's failure is shown with the item.
+  const hasFailingItem = node.tracked.some(({ reason }) => reason);
+  const lines = causes.filter(({ kind }) => kind !== "tracked-item").map(({ what }) => what);
+  // A cause or an item already says what the node reports itself.
+  if (!causes.length && !hasFailingItem) lines.push(...node.warnings);
+  if (!lines.length && !hasFailingItem && node.unready) lines.push(node.unready);
+  if (node.sign_of_life && !causes.some(({ kind }) => kind === "split")) lines.push(node.sign_of_life);
+  if (!lines.length) return hasFailingItem ? "" : section("Warnings", mutedText("None"));
   const items = lines.map((line) => element("li", {}, ...withCodeSpans(line)));
   return section("Warnings", element("ul", { class: "warnings" }, ...items));
 }

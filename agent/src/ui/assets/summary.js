@@ -31,9 +31,7 @@ export function renderSummary(fleet) {
   const warnings = causes.filter(({ weight }) => weight !== "note"),
     allNotes = causes.filter(({ weight }) => weight === "note");
   // A recent revision is the likeliest cause of an outage, so that note is not folded. The banner already names it.
-  const hints = allNotes.filter(
-    ({ next_step: nextStep }) => isInOutage(fleet) && !fleet.pending && nextStep.includes("lvsctl rollback"),
-  );
+  const hints = allNotes.filter(({ kind }) => isInOutage(fleet) && !fleet.pending && kind === "recent-change");
   const notes = allNotes.filter((note) => !hints.includes(note));
   const hasOutage = warnings.some(({ weight }) => weight === "outage");
   const states = fleet.isPast ? PAST_STATES : FLEET_STATES;
@@ -53,7 +51,7 @@ export function renderSummary(fleet) {
 }
 
 function warningItems(warnings) {
-  const isAboutServers = ({ weight, what }) => weight !== "outage" && /^(\d+ )?real servers? /.test(what);
+  const isAboutServers = ({ weight, kind }) => weight !== "outage" && kind === "real-servers";
   const merged = warnings.filter(isAboutServers);
   if (merged.length <= MAX_SERVER_CARDS) return warnings.map(causeItem);
   const card = element(

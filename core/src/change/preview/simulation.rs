@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::{Apply, Candidate, Command, HealthChange, Readiness};
-use crate::failover::director_ranking::Programs;
+use crate::failover::director_ranking::drained;
 use crate::failover::{FleetView, Hold, Loss, NodeView, Outage};
 use crate::failover::{SetOutage, SetReport};
 use crate::fleet::membership::voters;
@@ -159,12 +159,9 @@ fn simulate_set(state: &State, view: &mut FleetView, crashed: &[NodeId]) -> Simu
 
 fn unready_reason(node: &NodeView) -> Option<String> {
     let fitness = &node.fitness;
-    let failure = match &fitness.programs {
-        Programs::Fail(reason) => Some(reason),
-        Programs::Pass | Programs::Unknown => None,
-    };
-    let fault = node.ineligible.as_ref().or(failure).or(fitness.unclaimable.values().next());
-    fault.cloned().or_else(|| fitness.drained.then(|| "it is drained".to_owned()))
+    let unclaimable = fitness.unclaimable().next().map(|(_, fault)| fault);
+    let fault = node.ineligible.as_ref().or(fitness.programs.failure()).or(unclaimable);
+    fault.cloned().or_else(|| fitness.drained.then(drained)).map(|fault| fault.sentence)
 }
 
 /// Removes crashed nodes from `view`, and returns the first outage that this causes.
@@ -182,7 +179,9 @@ fn remove_nodes(view: &mut FleetView, mut crashed: Vec<NodeId>) -> Option<Outage
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::failover::director_ranking::Programs;
     use crate::model::{Check, CheckKind, Fleet, NoQuorum, Pool, RealServer, Role, Service, Vip};
+    use crate::node_fault::NodeFault;
 
     fn candidate(name: &str, last: u8, role: Role) -> Candidate {
         Candidate {
@@ -226,8 +225,9 @@ mod tests {
         assert_eq!(run(None, &["lvs-2"]), (None, 0, Some(Outage::NoSuccessor)));
         assert_eq!(run(None, &["lvs-1"]), (held_by("lvs-2"), 1, None));
         let mut failing = NodeView::default();
-        failing.fitness.programs = Programs::Fail("haproxy is not running".into());
-        let unfit = Outage::Unfit("haproxy is not running".into());
+        failing.fitness.programs =
+            Programs::Fail(NodeFault::unclassified("haproxy is not running"));
+        let unfit = Outage::Unfit(NodeFault::unclassified("haproxy is not running"));
         assert_eq!(run(Some(failing), &["lvs-2"]), (held_by("lvs-1"), 1, Some(unfit)));
     }
 

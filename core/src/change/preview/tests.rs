@@ -11,6 +11,7 @@ use crate::model::{
     Attach, Check, CheckKind, Document, Fleet, Forwarding, Listen, Marking, Pool, PoolSource,
     PortRange, RealServer, Role, Scheduler, Service, SetName, Sorry, Vip, VipRoute,
 };
+use crate::node_fault::NodeFault;
 
 pub(super) fn ip(last: u8) -> IpAddr {
     [192, 0, 2, last].into()
@@ -338,7 +339,7 @@ fn has_outage(effects: &[String]) -> bool {
 
 #[test]
 fn forced_move_from_passing_to_failing_tracked_items_is_an_outage() {
-    let fails = || Programs::Fail("haproxy is not running".to_owned());
+    let fails = || Programs::Fail(NodeFault::unclassified("haproxy is not running"));
     let effects = |on_holder, on_standby, allowed: &[&str]| {
         let tracked =
             [(1, on_holder), (2, on_standby)].map(|(id, it)| ((SetName::DEFAULT, NodeId(id)), it));

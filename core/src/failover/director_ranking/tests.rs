@@ -15,19 +15,23 @@ fn parse_fitness(spec: &str) -> Fitness {
     fitness.real_servers.probed = 4;
     for token in spec.split_whitespace() {
         match (token, token.split_at(1)) {
-            ("fails", _) => fitness.programs = Programs::Fail("haproxy is not running".into()),
+            ("fails", _) => {
+                fitness.programs = Programs::Fail(NodeFault::unclassified("haproxy is not running"))
+            }
             ("starting", _) => fitness.programs = Programs::Unknown,
             ("misses", _) => fitness.real_servers.missed = differing(2),
             ("reaches", _) => fitness.real_servers.reached = differing(3),
             ("reaches-one", _) => fitness.real_servers.reached = differing(1),
             ("drained", _) => fitness.drained = true,
             ("lowered", _) => fitness.score.adjustment = -20,
-            ("partial", _) => fitness.incomplete = [("a".into(), "no IPv6".into())].into(),
+            ("partial", _) => {
+                fitness.groups["a"].incomplete = Some(NodeFault::unclassified("no IPv6"))
+            }
             ("disk", _) => fitness.log = Some("no space".into()),
             (_, ("-", group)) => {
-                drop(fitness.unclaimable.insert(group.into(), "no carrier".into()));
+                fitness.groups[group].unclaimable = Some(NodeFault::unclassified("no carrier"));
             }
-            (_, (sign, group)) => drop(fitness.connected.insert(group.into(), sign == "+")),
+            (_, (sign, group)) => fitness.groups[group].connected = Some(sign == "+"),
         }
     }
     fitness
@@ -142,37 +146,9 @@ fn transient_difference_does_not_trigger_a_move() {
 }
 
 #[test]
-fn successor_and_a_majority_must_be_able_to_write_their_logs() {
-    let holder = Fitness { programs: Programs::Fail("haproxy".into()), ..Fitness::default() };
-    let has_successor = |log: Option<&str>, quorum_writable| {
-        let other = Fitness { log: log.map(str::to_owned), ..Fitness::default() };
-        successor(&holder, vec![((), other)], 1, quorum_writable, Policy::Strict).is_some()
-    };
-    assert!(has_successor(None, true));
-    assert!(!has_successor(None, false));
-    assert!(!has_successor(Some("the disk is full"), true));
-}
-
-#[test]
-fn unserved_group_moves_without_writable_quorum_only_under_vrrp_fallback() {
-    let unclaimable = [("web".to_owned(), "no carrier".to_owned())].into();
-    let cut_off = Fitness { unclaimable, ..Fitness::default() };
-    let failing = Fitness { programs: Programs::Fail("haproxy".into()), ..Fitness::default() };
-    let moves = |holder, groups, policy| {
-        successor(holder, vec![((), Fitness::default())], groups, false, policy).is_some()
-    };
-    assert!(moves(&cut_off, 1, Policy::Vrrp) && moves(&cut_off, 2, Policy::Vrrp));
-    assert!(!moves(&cut_off, 2, Policy::Sticky));
-    let connected = [("mail".to_owned(), false)].into();
-    let without_gateway = Fitness { connected, ..cut_off.clone() };
-    assert!(!moves(&without_gateway, 2, Policy::Vrrp), "nobody could hold its other group");
-    assert!(!moves(&failing, 2, Policy::Vrrp), "it would take the VIPs again without a lease");
-}
-
-#[test]
 fn director_with_fewer_failing_tracked_items_ranks_higher() {
     let with_failing = |failing| Fitness {
-        programs: Programs::Fail("proxy".into()),
+        programs: Programs::Fail(NodeFault::unclassified("proxy")),
         score: Score { failing, ..Score::default() },
         ..Fitness::default()
     };

@@ -168,8 +168,8 @@ fn cut_is_confirmed_by_a_director_that_reaches_the_gateway_and_no_longer_the_hol
 
 #[test]
 fn members_count_for_the_ranking_only_where_they_answer_the_successor() {
-    const CUT_OFF: Fault = |node| node.fitness.reaches_members = [("web".into(), false)].into();
-    const ANSWERED: Fault = |node| node.fitness.reaches_members = [("web".into(), true)].into();
+    const CUT_OFF: Fault = |node| node.fitness.groups["web"].reaches_members = Some(false);
+    const ANSWERED: Fault = |node| node.fitness.groups["web"].reaches_members = Some(true);
     let moves = |view| {
         first_matching_decision_ms(&view, |it| it.start.is_some() || it.posture.is_lowered())
             .is_some()
@@ -188,10 +188,10 @@ fn members_count_for_the_ranking_only_where_they_answer_the_successor() {
 fn holder_with_clients_stays_although_the_members_are_silent_and_must_not_stop() {
     let view = pair_view(
         |node| {
-            node.fitness.reaches_members = [("web".into(), false)].into();
-            node.fitness.has_clients = ["web".into()].into();
+            node.fitness.groups["web"].reaches_members = Some(false);
+            node.fitness.groups["web"].has_clients = true;
         },
-        |node| node.fitness.reaches_members = [("web".into(), true)].into(),
+        |node| node.fitness.groups["web"].reaches_members = Some(true),
     );
     assert_eq!(
         first_matching_decision_ms(&view, |it| it.start.is_some() || it.posture.is_lowered()),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::{Facts, Holder, Holding, Reason};
 use crate::failover::FleetView;
+use crate::failover::director_ranking::Fitness;
 use crate::model::{NodeId, SetName, Vip};
 use crate::state::State;
 
@@ -98,7 +99,7 @@ impl OwnClaims {
         // Reports do not list claims, but a holder that is not partial has every group that it can claim.
         let has_group = |id: NodeId, group: &String| match view.nodes.get(&id) {
             _ if id == own_id => self.claimed.contains(group),
-            Some(node) => !node.yielding && !node.fitness.unclaimable.contains_key(group),
+            Some(node) => !node.yielding && node.fitness.groups[group].can_claim(),
             None => false,
         };
         let holders: Vec<NodeId> = view.holders().map(|(id, _)| id).collect();
@@ -121,7 +122,7 @@ impl OwnClaims {
         let group_holding = |group: &String| {
             let best = holdings.iter().max_by_key(|(id, _)| {
                 let node = view.nodes.get(id);
-                let can_claim = node.is_some_and(|it| !it.fitness.unclaimable.contains_key(group));
+                let can_claim = node.is_some_and(|it| it.fitness.groups[group].can_claim());
                 (has_group(*id, group), *id != own_id && can_claim)
             });
             let holding = match best {
@@ -138,13 +139,15 @@ impl OwnClaims {
 
 /// Collects the problems of the holder `id` that its fitness report shows.
 fn reported_problems(view: &FleetView, id: NodeId) -> Holder {
-    Holder::of(view, id, view.nodes.get(&id).map(|node| node.fitness.clone()).unwrap_or_default())
+    Holder::of(view, id, view.nodes.get(&id).map_or(&Fitness::default(), |node| &node.fitness))
 }
 
 /// Returns the VIP groups that every director reports as unclaimable, each with one of the reasons.
 fn unclaimable_by_all(view: &FleetView) -> BTreeMap<String, String> {
     let with_reason = |group: &String| {
-        let reason_of = |id: &NodeId| view.nodes.get(id)?.fitness.unclaimable.get(group).cloned();
+        let reason_of = |id: &NodeId| {
+            Some(view.nodes.get(id)?.fitness.groups[group].unclaimable.as_ref()?.to_string())
+        };
         let reasons: Vec<String> = view.directors.iter().map(reason_of).collect::<Option<_>>()?;
         // Only this node's own report has the text.
         let reason = Some(reasons.into_iter().max()?).filter(|it| !it.is_empty());

@@ -197,9 +197,9 @@ fn weights_are_scaled_so_that_no_real_server_is_starved_and_a_drain_moves_no_oth
 #[test]
 fn pool_that_outgrows_mh_is_named() {
     let warnings = |count| outgrown_hash_warnings(&TestFleet::new(large_pool(count, |_| 1)).state);
-    assert_eq!(warnings(400), [""; 0]);
-    assert!(warnings(401)[0].starts_with("pools/web: 401 real servers"));
-    assert!(warnings(4094)[0].contains("more than the 4093 that `mh` can use"));
+    assert_eq!(warnings(400), []);
+    assert!(warnings(401)[0].sentence.starts_with("pools/web: 401 real servers"));
+    assert!(warnings(4094)[0].sentence.contains("more than the 4093 that `mh` can use"));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crate::failover::{FleetView, Loss, Outage};
 use crate::kernel_target::election_rank;
 use crate::kernel_target::preferred_directors_in;
 use crate::model::{Coexist, SetName};
+use crate::node_fault::NodeFault;
 use crate::vrrp::hand_back_requests::HandBack;
 
 const CLAIM: bool = true;
@@ -388,7 +389,8 @@ fn views_and_ranks_cover_one_set() {
         only(group(2, "default", &[]), &["lvs-2"]),
     ];
     let mut fleet = settled(3, vips);
-    fleet.nodes[2].report.fitness.unclaimable.insert("group-2".into(), "no carrier".into());
+    fleet.nodes[2].report.fitness.groups["group-2"].unclaimable =
+        Some(NodeFault::unclassified("no carrier"));
     fleet.nodes[2].report.fitness.log = Some("full".into());
     let views = FleetView::of_all_sets(&fleet.state, &fleet.voters(), &fleet.reports(0));
     let [default, a, b] = views.as_slice() else { panic!("{views:?}") };
@@ -440,7 +442,8 @@ fn group_that_is_added_to_a_split_set_is_served() {
     for node in 0..2 {
         let name = format!("group-{node}");
         fleet.send(node, Input::DownGroups([name.clone()].into()));
-        fleet.nodes[node].report.fitness.unclaimable.insert(name, "no carrier".into());
+        fleet.nodes[node].report.fitness.groups[name].unclaimable =
+            Some(NodeFault::unclassified("no carrier"));
     }
     fleet.run(8000);
     fleet.has_datagrams = true;

@@ -146,8 +146,14 @@ fn repeated_lease_expiries_cause_a_warning_that_names_a_profile_and_ends() {
         assert_eq!(director.state(), GroupState::HoldingWithLease);
     }
     let advice = warning(&director).unwrap();
-    assert!(advice.contains("`profile = \"relaxed\"` under an uncommented `[beat]`"), "{advice}");
-    assert!(advice.contains("`realtime = true` under an uncommented `[beat]`"), "{advice}");
+    assert!(
+        advice.sentence.contains("`profile = \"relaxed\"` under an uncommented `[beat]`"),
+        "{advice}"
+    );
+    assert!(
+        advice.sentence.contains("`realtime = true` under an uncommented `[beat]`"),
+        "{advice}"
+    );
     director.pause(300_000);
     assert_eq!(warning(&director), None);
 }

@@ -88,7 +88,7 @@ fn nobody_serves_after_the_master_has_resigned_or_fallen_silent() {
         director.run(ms);
         assert_eq!(director.observation().server, Server::Pending);
         director.run(100);
-        assert_eq!(director.observation().server, Server::Nobody);
+        assert_eq!(director.observation().server, Server::Unserved);
         director.receive_advert(2, advert(99));
         assert_eq!(director.observation().server, Server::Router(ip(2)));
     }
@@ -105,17 +105,18 @@ fn master_without_adverts_is_found_by_its_answers() {
     director.run(3000);
     assert_eq!(director.observation().server, Server::Host(MAC));
     director.run(1000);
-    assert_eq!(director.observation().server, Server::Nobody);
+    assert_eq!(director.observation().server, Server::Unserved);
 }
 
 #[test]
 fn state_of_the_interface_comes_before_packets() {
     let mut director = Director::new([web()]);
-    let fault = Some("no carrier".to_owned());
+    let fault = Some("no carrier");
     for (fault, server) in
         [(None, Server::ThisMachine), (fault, Server::Unknown("no carrier".into()))]
     {
-        let interface = InterfaceState { fault, has_address: true };
+        let interface =
+            InterfaceState { fault: fault.map(NodeFault::unclassified), has_address: true };
         director.observer.set_groups(director.now, vec![(web(), interface)]);
         assert_eq!(director.run(5000), [""; 0]);
         assert_eq!(director.observation().server, server);

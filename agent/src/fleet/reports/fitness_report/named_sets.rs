@@ -1,13 +1,14 @@
-//! Converts a director's state in named failover sets to and from fitness reports and status responses.
+//! Converts a director's state in named failover sets to and from fitness reports.
 
 use std::collections::BTreeMap;
 
 use lvsmesh_core::failover::SetReport;
-use lvsmesh_core::failover::director_ranking::{Fitness, Programs, Score};
+use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
 use lvsmesh_core::health::probes::HealthView;
 use lvsmesh_core::lease::wire::fleet_hash;
 use lvsmesh_core::model::{Document, SetName};
-use lvsmesh_proto::internal::v1::{self as wire, SelfResponse, SetFitness, SetState};
+use lvsmesh_core::node_fault::NodeFault;
+use lvsmesh_proto::internal::v1::{self as wire, SetFitness};
 
 use super::{truncate_reason, without_reasons};
 
@@ -27,14 +28,10 @@ fn name_hash(set: &SetName) -> u32 {
     u32::from_be_bytes([a, b, c, d])
 }
 
-pub(super) fn failure_reason(programs: &Programs) -> Option<&str> {
-    if let Programs::Fail(reason) = programs { Some(reason.as_str()) } else { None }
-}
-
 /// Encodes a set's entry in a fitness report. It omits reasons that the sender's `default_set` has too, because most
 /// tracked items count for all sets.
 pub(super) fn encode(set: &SetName, report: &SetReport, default_set: &Fitness) -> SetFitness {
-    let (failure, score) = (failure_reason(&report.programs), &report.score);
+    let (failure, score) = (report.programs.failure(), &report.score);
     let flags = [
         (FLAG_INELIGIBLE, report.ineligible.is_some()),
         (FLAG_HOLDING, report.is_holding),
@@ -46,8 +43,10 @@ pub(super) fn encode(set: &SetName, report: &SetReport, default_set: &Fitness) -
         (FLAG_ITEM_PENDING, report.programs == Programs::Unknown),
         (FLAG_ADJUSTED, score.lowered.is_some()),
     ];
-    let unless_shared = |reason: Option<&str>, shared: Option<&str>| {
-        reason.filter(|reason| Some(*reason) != shared).map(truncate_reason).unwrap_or_default()
+    let unless_shared = |fault: Option<&NodeFault>, shared: Option<&NodeFault>| {
+        fault
+            .filter(|fault| shared.is_none_or(|it| it.id != fault.id))
+            .map_or_default(truncate_reason)
     };
     SetFitness {
         name_hash: name_hash(set),
@@ -55,10 +54,10 @@ pub(super) fn encode(set: &SetName, report: &SetReport, default_set: &Fitness) -
         failing: score.failing,
         priority: score.priority.map_or(0, u32::from),
         adjustment: score.adjustment,
-        failure: unless_shared(failure, failure_reason(&default_set.programs)),
+        failure: unless_shared(failure, default_set.programs.failure()),
         adjustment_reason: unless_shared(
-            score.lowered.as_deref(),
-            default_set.score.lowered.as_deref(),
+            score.lowered.as_ref(),
+            default_set.score.lowered.as_ref(),
         ),
         opinion: Some(without_reasons(&report.real_servers)),
     }
@@ -80,73 +79,30 @@ pub(super) fn decode(
 
 fn decode_entry(entry: &SetFitness, default_set: &Fitness) -> SetReport {
     let has_flag = |flag: u32| entry.flags & flag != 0;
-    let reason = |flag: u32, own: &str, shared: Option<&str>| {
-        let reason = if own.is_empty() { shared.unwrap_or_default() } else { own };
-        has_flag(flag).then(|| reason.to_owned())
+    let reason = |flag: u32, own: &str, shared: Option<&NodeFault>| {
+        let shared = shared.filter(|_| own.is_empty());
+        has_flag(flag).then(|| shared.map_or_else(|| NodeFault::unclassified(own), Clone::clone))
     };
-    let shared_adjustment = default_set.score.lowered.as_deref();
+    let shared_adjustment = default_set.score.lowered.as_ref();
     let tracking = wire::Fitness {
         starting: has_flag(FLAG_ITEM_PENDING),
         failing: entry.failing,
         priority: entry.priority,
         adjustment: entry.adjustment,
-        lowered: reason(FLAG_ADJUSTED, &entry.adjustment_reason, shared_adjustment),
         ..wire::Fitness::default()
     };
-    let failure = reason(FLAG_ITEM_FAILS, &entry.failure, failure_reason(&default_set.programs));
-    let (programs, score) = decode_tracking(tracking, failure);
+    let failure = reason(FLAG_ITEM_FAILS, &entry.failure, default_set.programs.failure());
+    let Fitness { programs, mut score, .. } = tracking.into();
+    score.lowered = reason(FLAG_ADJUSTED, &entry.adjustment_reason, shared_adjustment);
     SetReport {
-        ineligible: has_flag(FLAG_INELIGIBLE).then(String::new),
+        ineligible: has_flag(FLAG_INELIGIBLE).then(NodeFault::default),
         is_holding: has_flag(FLAG_HOLDING),
         is_interim: has_flag(FLAG_INTERIM),
         is_partial: has_flag(FLAG_PARTIAL),
         is_lowered: has_flag(FLAG_LOWERED),
         is_outdated: has_flag(FLAG_OUTDATED),
-        programs,
+        programs: failure.map_or(programs, Programs::Fail),
         score,
         real_servers: entry.opinion.clone().map(HealthView::from).unwrap_or_default(),
     }
-}
-
-fn decode_tracking(tracking: wire::Fitness, failure: Option<String>) -> (Programs, Score) {
-    let Fitness { programs, score, .. } = Fitness::from(tracking);
-    (failure.map_or(programs, Programs::Fail), score)
-}
-
-/// Encodes a set's entry in a status response, which carries the health check results separately.
-pub(crate) fn set_state(report: &SetReport) -> SetState {
-    let (programs, score) = (report.programs.clone(), report.score.clone());
-    SetState {
-        holding: report.is_holding,
-        ineligible_reason: report.ineligible.clone().unwrap_or_default(),
-        interim: report.is_interim,
-        partial: report.is_partial,
-        lowered: report.is_lowered,
-        outdated: report.is_outdated,
-        tracking: Some(Fitness { programs, score, ..Fitness::default() }.into()),
-        failure: failure_reason(&report.programs).map(str::to_owned),
-        ..SetState::default()
-    }
-}
-
-/// Returns a director's state in each named set that it may hold or still holds.
-pub(crate) fn set_reports(response: &SelfResponse) -> BTreeMap<SetName, SetReport> {
-    let decode_state = |(name, state): (&String, &SetState)| {
-        let (programs, score) =
-            decode_tracking(state.tracking.clone().unwrap_or_default(), state.failure.clone());
-        let opinion = response.set_opinions.get(name).cloned();
-        let report = SetReport {
-            ineligible: Some(state.ineligible_reason.clone()).filter(|reason| !reason.is_empty()),
-            is_holding: state.holding,
-            is_interim: state.interim,
-            is_partial: state.partial,
-            is_lowered: state.lowered,
-            is_outdated: state.outdated,
-            programs,
-            score,
-            real_servers: opinion.map(HealthView::from).unwrap_or_default(),
-        };
-        (SetName::new(name), report)
-    };
-    response.sets.iter().map(decode_state).collect()
 }

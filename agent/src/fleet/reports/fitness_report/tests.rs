@@ -6,7 +6,6 @@ use lvsmesh_core::failover::director_ranking::Score;
 use lvsmesh_core::failover::{Inquiry, Question, SetReport, Subject};
 use lvsmesh_core::model::{SetName, Vip};
 use lvsmesh_core::time::Mono;
-use lvsmesh_proto::internal::v1::SelfResponse;
 use prost::Message as _;
 
 use super::parts::MAX_PART_LEN;
@@ -20,15 +19,24 @@ fn node_with_faults(reason: &str) -> NodeView {
         revision: u64::MAX,
         ..NodeView::default()
     };
-    (node.unreachable, node.unheard, node.unadvertised) =
-        (node_ids(&[2, 3]), node_ids(&[4]), ["1".into()].into());
-    node.fitness.unclaimable.insert("0".into(), String::new());
-    node.fitness.incomplete.insert("2".into(), String::new());
-    node.fitness.connected = [("1".into(), false), ("2".into(), true)].into();
-    node.fitness.reaches_members = [("0".into(), true), ("2".into(), false)].into();
-    node.fitness.has_clients = ["2".into()].into();
-    (node.fitness.programs, node.fitness.drained) = (Programs::Fail(reason.into()), true);
-    (node.fitness.score.lowered, node.fitness.score.adjustment) = (Some(reason.into()), -20);
+    node.unreachable = node_ids(&[2, 3]);
+    node.unheard = node_ids(&[4]);
+    node.groups["1"].is_unadvertised = true;
+    let groups = &mut node.fitness.groups;
+    groups["0"].unclaimable = Some(NodeFault::default());
+    groups["0"].reaches_members = Some(true);
+    groups["1"].connected = Some(false);
+    groups["2"] = GroupFitness {
+        incomplete: Some(NodeFault::default()),
+        connected: Some(true),
+        reaches_members: Some(false),
+        has_clients: true,
+        ..GroupFitness::default()
+    };
+    node.fitness.programs = Programs::Fail(NodeFault::unclassified(reason));
+    node.fitness.drained = true;
+    node.fitness.score.lowered = Some(NodeFault::unclassified(reason));
+    node.fitness.score.adjustment = -20;
     node
 }
 
@@ -49,12 +57,12 @@ fn failing_set(reason: &str) -> SetReport {
     let mut real_servers = HealthView { probed: 9000, ..HealthView::default() };
     (real_servers.missed.count, real_servers.reached.count) = (5000, 200);
     SetReport {
-        programs: Programs::Fail(reason.into()),
+        programs: Programs::Fail(NodeFault::unclassified(reason)),
         score: Score {
             failing: 2,
             priority: Some(200),
             adjustment: -70,
-            lowered: Some(reason.into()),
+            lowered: Some(NodeFault::unclassified(reason)),
         },
         real_servers,
         ..SetReport::default()
@@ -62,10 +70,10 @@ fn failing_set(reason: &str) -> SetReport {
 }
 
 /// Returns reports that each differ from a healthy standby in another way.
-fn varied_sets(ineligible_reason: &str) -> impl Iterator<Item = (SetName, SetReport)> + use<> {
+fn varied_sets() -> impl Iterator<Item = (SetName, SetReport)> + use<> {
     let reports = [
         SetReport::default(),
-        SetReport { ineligible: Some(ineligible_reason.into()), ..SetReport::default() },
+        SetReport { ineligible: Some(NodeFault::default()), ..SetReport::default() },
         SetReport { is_holding: true, ..SetReport::default() },
         SetReport { is_interim: true, ..SetReport::default() },
         SetReport { is_partial: true, ..SetReport::default() },
@@ -82,12 +90,10 @@ fn varied_sets(ineligible_reason: &str) -> impl Iterator<Item = (SetName, SetRep
 fn report_round_trips_unless_vip_groups_differ() {
     let report = encode(NodeId(1), 1, &node_with_faults("proxy"), &document(4, 0));
     assert_eq!(decode(&report, &document(4, 0), &Fitness::default()), node_with_faults("proxy"));
-    let own = Fitness { unclaimable: [("3".into(), String::new())].into(), ..Fitness::default() };
+    let mut own = Fitness::default();
+    own.groups["3"].unclaimable = Some(NodeFault::default());
     let other = decode(&report, &document(5, 0), &own).fitness;
-    assert_eq!(
-        (other.unclaimable, other.connected.len(), other.drained),
-        (own.unclaimable, 0, true)
-    );
+    assert_eq!((other.groups, other.drained), (own.groups, true));
 }
 
 #[test]
@@ -107,24 +113,13 @@ fn report_has_no_output_of_a_script() {
 
 #[test]
 fn named_sets_round_trip_even_if_the_revisions_differ() {
-    let node = NodeView { sets: varied_sets("").collect(), ..node_with_faults("proxy") };
+    let node = NodeView { sets: varied_sets().collect(), ..node_with_faults("proxy") };
     let report = encode(NodeId(1), 1, &node, &document(12, 10));
     let decode_with = |document: Document| decode(&report, &document, &Fitness::default());
     assert_eq!(decode_with(document(12, 10)), node);
     assert_eq!(decode_with(document(20, 15)).sets, node.sets);
-    assert!(decode_with(document(3, 3)).sets.into_iter().eq(varied_sets("").take(3)));
+    assert!(decode_with(document(3, 3)).sets.into_iter().eq(varied_sets().take(3)));
     assert_eq!(split(report.clone()), [report]);
-}
-
-#[test]
-fn named_sets_round_trip_in_a_status_response() {
-    let mut response = SelfResponse::default();
-    for (set, report) in varied_sets("no carrier") {
-        response.sets.insert(set.to_string(), set_state(&report));
-        response.set_opinions.insert(set.to_string(), (&report.real_servers).into());
-    }
-    let reports: Vec<_> = set_reports(&response).into_iter().collect();
-    assert_eq!(reports, varied_sets("no carrier").collect::<Vec<_>>());
 }
 
 #[test]

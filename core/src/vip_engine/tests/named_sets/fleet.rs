@@ -8,6 +8,7 @@ use crate::failover::director_ranking::Programs;
 use crate::failover::{Controller, FleetView, Local, NodeView, TICK};
 use crate::failover::{SetConfig, SetReport};
 use crate::model::{Document, Role, SetName};
+use crate::node_fault::NodeFault;
 use crate::state::State;
 
 pub(super) fn node_id(node: usize) -> NodeId {
@@ -208,7 +209,7 @@ impl Fleet {
             (report.is_holding, report.is_interim, report.is_partial) =
                 (is_holding, is_interim, is_partial);
             report.programs = if own.failing_sets.contains(&set) {
-                Programs::Fail("failed".into())
+                Programs::Fail(NodeFault::unclassified("failed"))
             } else {
                 Programs::Pass
             };
