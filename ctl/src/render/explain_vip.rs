@@ -297,7 +297,6 @@ fn describe_outlook(
         .filter(|it| ![HOLDER, UNREACHABLE, EXCLUDED].contains(&it.state))
         .collect();
     let effect = match successors.as_slice() {
-        _ if holder.stop_outage.is_none() => "unknown, because the agent is too old".to_owned(),
         _ if !holder.failure_outage.is_empty() => format!("an outage: {}", holder.failure_outage),
         [only] if only.state == STANDBY => format!("{} takes over", only.name),
         [only] => format!("{} takes over, although it is {}", only.name, only.state),

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use crate::fleet::handle::FleetHandle;
 
-/// Adds the `needed` details to `directors`. Those of a director that is slow or too old stay unknown.
+/// Adds the `needed` details to `directors`. Those of a director that is slow stay unknown.
 pub(crate) async fn collect(
     fleet: &FleetHandle,
     state: &State,

@@ -388,6 +388,9 @@ impl CallError {
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
+            Self::Field { field: "vip", .. } => Some(
+ "`lvsctl drain --director` moves traffic off a director, and `lvsctl vip take` ends a trial".to_owned(),
+ ),
             Self::NoCertificate => Some("use a client certificate signed by the fleet's CA".to_owned()),
             Self::Nobody(_) => Some("issue the client certificate with the URI spiffe://FLEET/operator/NAME; for more than reading, add a role URI such as lvsmesh:role/admin".to_owned()),
             Self::Document { .. } => Some("fix the document; nothing was changed".to_owned()),

@@ -69,7 +69,7 @@ impl FleetHandle {
         current.map(|(id, report)| (id.0, report.clone())).collect()
     }
 
-    /// Fetches the reports stored on the leader. Empty if there is no leader, or if the leader is too old or too slow.
+    /// Fetches the reports stored on the leader. Empty if there is no leader, or if the leader is too slow.
     async fn fetch_leader_reports(&self) -> BTreeMap<u64, SelfResponse> {
         let (state, leader) = (self.applied_state(), self.raft.status.borrow().leader);
         let Some(leader) = leader.and_then(|id| state.member(id)) else { return BTreeMap::new() };

@@ -189,6 +189,7 @@ impl Drain {
             }
         };
         let v1::DrainResponse { real_servers: ref drained, changed, director, .. } = response;
+        let changed = changed.unwrap_or_default();
         let mut warnings = response.warnings.clone();
         if may_mean_director && director.is_some_and(|director| !director.drained) {
             warnings.push(format!(
@@ -208,7 +209,7 @@ impl Drain {
             if drained.is_empty() {
                 return format!("nothing changed: {target} is not in any pool\n");
             }
-            let state = if changed == Some(false) { "already" } else { "now" };
+            let state = if changed { "now" } else { "already" };
             format!(
                 "{state} drained: {} gets no new connections{}{suffix}; undo with `lvsctl undrain {target}{}`\n",
                 drained.join(", "),
@@ -232,8 +233,8 @@ async fn call_drain(
 #[derive(Debug, Serialize)]
 struct Json<'a> {
     real_servers: &'a [String],
-    /// Whether a drain began or ended; `None` if the agent is too old to tell.
-    changed: Option<bool>,
+    /// Whether a drain began or ended.
+    changed: bool,
     /// Whether connections remained at the deadline, and were closed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     closed: bool,

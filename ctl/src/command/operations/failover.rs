@@ -1,13 +1,14 @@
 //! `lvsctl failover`.
 
+use clap::builder::NonEmptyStringValueParser;
 use lvsmesh_core::model::SetName;
 use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::connection_loss;
-use crate::client::{Client, Retry};
+use crate::client::Retry;
 use crate::completion_argument_kinds::Names;
-use crate::error::{Exit, Failure};
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
 
@@ -27,7 +28,7 @@ pub(crate) struct Failover {
     to: String,
 
     /// Move the failover set of this VIP group. Default: the groups that have no `failover_set`.
-    #[arg(long, value_name = "GROUP", add = Names::Vips)]
+    #[arg(long, value_name = "GROUP", value_parser = NonEmptyStringValueParser::new(), add = Names::Vips)]
     vip: Option<String>,
 
     /// Accept the target although no other member answers on its interface. Use it if the clients are on its side of a
@@ -39,9 +40,6 @@ pub(crate) struct Failover {
 impl Failover {
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let client = options.client()?;
-        if let Some(group) = &self.vip {
-            check_group(&client, group).await?;
-        }
         let request = v1::FailoverRequest {
             to: self.to,
             force: self.force,
@@ -55,20 +53,6 @@ impl Failover {
             connection_loss::warnings(&client, &moved.into_iter().collect(), from, &[to]).await;
         let text = format_output(options.format(), &response, || render_result(&response))?;
         Ok(Outcome::success(text).with_warnings(&warnings))
-    }
-}
-
-/// Fails unless `group` belongs to a failover set.
-async fn check_group(client: &Client, group: &str) -> Result<(), Failure> {
-    let status = client.fetch_status().await?;
-    match status.vips.iter().find(|vip| vip.name == group) {
-        None => Err(Failure::new(Exit::NotFound, format!("VIP group `{group}` not found"))
-            .with_hint("`lvsctl vip status` lists the VIP groups")),
-        Some(vip) if vip.routed.is_some() => {
-            Err(Failure::usage(format!("VIP group {group} is routed and has no holder"))
-                .with_hint("`lvsctl drain --director` moves traffic off a director"))
-        }
-        Some(_) => Ok(()),
     }
 }
 

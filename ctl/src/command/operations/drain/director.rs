@@ -22,8 +22,8 @@ struct Json<'a> {
     vips: &'a [String],
     /// Always empty. The output has this field whenever the command lacks `--director`.
     real_servers: &'a [String],
-    /// Whether a drain began or ended; `None` if the agent is too old to tell.
-    changed: Option<bool>,
+    /// Whether a drain began or ended.
+    changed: bool,
 }
 
 /// Whether the fleet is known to have a director `name` that is no service's real server.
@@ -45,6 +45,7 @@ pub(super) async fn drain(
 ) -> Result<Outcome, Failure> {
     let v1::DrainDirectorResponse { vips, warnings, changed } =
         call_drain_director(client, name, DrainAction::Drain { message }).await?;
+    let changed = changed.unwrap_or_default();
     if let Some(timeout) = wait_timeout {
         wait_until_idle(client, name, &vips, timeout)
             .await
@@ -52,7 +53,7 @@ pub(super) async fn drain(
     }
     let json = Json { director: name, vips: &vips, real_servers: &[], changed };
     let text = format_output(format, &json, || {
-        let state = if changed == Some(false) { "was already" } else { "is now" };
+        let state = if changed { "is now" } else { "was already" };
         let effect = match wait_timeout {
             Some(_) => "it gets no more packets for",
             None => "the other directors are preferred for",
@@ -72,10 +73,11 @@ pub(super) async fn undrain(
 ) -> Result<Outcome, Failure> {
     let v1::DrainDirectorResponse { vips, warnings, changed } =
         call_drain_director(client, name, DrainAction::Undrain).await?;
+    let changed = changed.unwrap_or_default();
     let json = Json { director: name, vips: &vips, real_servers: &[], changed };
     let text = format_output(format, &json, || match changed {
-        Some(false) => not_drained_message(name),
-        Some(true) | None => {
+        false => not_drained_message(name),
+        true => {
             format!("director {name} is back in service, and may take VIPs again\n")
         }
     })?;

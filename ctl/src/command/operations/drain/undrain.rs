@@ -42,8 +42,8 @@ pub(crate) struct Undrain {
 #[derive(Debug, Serialize)]
 struct Json<'a> {
     real_servers: &'a [String],
-    /// Whether a drain ended; `None` if the agent is too old to tell.
-    changed: Option<bool>,
+    /// Whether a drain ended.
+    changed: bool,
     /// The reason for each real server that does not serve.
     not_serving: &'a BTreeMap<String, String>,
 }
@@ -90,6 +90,7 @@ impl Undrain {
             idle,
             ..
         } = response;
+        let changed = changed.unwrap_or_default();
         if let Some(named) = director.filter(|director| director.drained) {
             if !named.in_pool && filter.service.is_empty() && !for_reboot {
                 return undrain_director(&client, &target).await;
@@ -109,7 +110,7 @@ impl Undrain {
             idle.into_iter().chain(faults).map(|it| (it.address, it.reason)).collect();
         let service = filter.message_suffix();
         let table = || match undrained.as_slice() {
-            [] if changed == Some(true) => {
+            [] if changed => {
                 format!("ended a drain of {target}, but no real server returns to service\n")
             }
             [] if for_reboot => format!("nothing changed: {target} is not drained for a reboot\n"),
