@@ -1,4 +1,4 @@
-//! Collects evidence for [`lvsmesh_core::health::data_path`] on each director that forwards.
+//! Collects evidence for [`lvsmesh_core::verdict::data_path`] on each director that forwards.
 //!
 //! The inputs are the director's connection table, probes that another director sends through it, and reports from the
 //! real servers' agents. The outputs are faults for the verdict and the results of `lvsctl probe`.
@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::command::Announcement;
-use lvsmesh_core::health::data_path::{Fault, Listener, Monitor, Server, TICK, listeners};
 use lvsmesh_core::kernel_target::{Interfaces, ListenAddress};
 use lvsmesh_core::model::{Listen, NodeName, SetName};
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::data_path::{Fault, Listener, Monitor, Server, TICK, listeners};
 use lvsmesh_kernel::clock::raw_now;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -152,8 +152,8 @@ impl DataPath {
                 successful_responses(&statuses).filter(|(_, it)| !it.missing_listeners.is_empty())
             {
                 let Some(member) = state.member(id) else { continue };
-                let unheard = status.missing_listeners.iter().cloned().collect();
-                monitor_state.missing_listeners.insert(member.name.clone(), unheard);
+                let addresses = status.missing_listeners.iter().cloned().collect();
+                monitor_state.missing_listeners.insert(member.name.clone(), addresses);
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Runs the health checks of real servers on the leader, or on the holder if there is no leader.
 //!
 //! Proposes [`Command::Health`] for real servers that went up or down, [`Command::Suspect`] for suspect ones, and
-//! [`Command::DynamicWeights`] for dynamic weights. [`lvsmesh_core::health::probes`] schedules the probes and evaluates
+//! [`Command::DynamicWeights`] for dynamic weights. [`lvsmesh_core::probes`] schedules the probes and evaluates
 //! their results. `health/probe.rs` implements each kind of probe.
 
 mod checks;
@@ -32,7 +32,7 @@ pub(crate) mod trying;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, DynamicWeight, HealthChange};
-use lvsmesh_core::health::probes::{Change, ProbeScheduler};
+use lvsmesh_core::probes::{Change, ProbeScheduler};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};

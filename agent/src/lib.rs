@@ -8,7 +8,7 @@
 //!                                                   │ watch<Arc<State>>       watch<Tenure>│   ▲ table ready
 //!                                                   ▼                                      ▼   │
 //!                                            ┌───────────────────────────────────────────────────────┐
-//!                                            │ reconcile: observe ─▶ core::plan ─▶ execute ─▶ record │─▶ watch<NodeReport>
+//!                                            │ reconcile: observe ─▶ core::kernel_diff ─▶ execute    │─▶ watch<NodeReport>
 //!                                            └───────────────────────────────────────────────────────┘
 //! ```
 //!

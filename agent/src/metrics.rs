@@ -18,9 +18,9 @@ use std::time::Duration;
 use std::time::SystemTime;
 
 use lvsmesh_common::otlp::{Signal, dropped_items};
-use lvsmesh_core::health::service_health::Facts;
 use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::service_health::Facts;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{AsyncInstrument, Meter};
 use tokio::sync::watch;

@@ -33,10 +33,10 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::command::{Drain, Override, Place, Verdict};
 use lvsmesh_core::failover::Loss;
-use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::kernel_target;
 use lvsmesh_core::model::{AllowedDirectors, Member, NodeId, PoolIndex};
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::service_health::Level;
 use lvsmesh_proto::internal::status::{CauseKind, Severity};
 use lvsmesh_proto::v1;
 

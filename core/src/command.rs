@@ -27,7 +27,7 @@ pub(crate) use slow_start::FULL_WEIGHT_TENTHS;
 pub use slow_start::SlowStartStep;
 
 use crate::events::Fact;
-use crate::fleet::fleet_id::FleetId;
+use crate::fleet_id::FleetId;
 use crate::health::Unhealthy;
 use crate::model::{Document, DocumentDelta, NodeId, NodeName, RealServer, Role};
 use crate::pki::ca_rotation::RotationStep;

@@ -6,6 +6,7 @@
 //!
 //! A view and a controller cover one failover set: see [`FleetView::of_set`].
 
+pub mod adaptive_quorum;
 mod claim_progress;
 pub mod connection_loss;
 mod controller;

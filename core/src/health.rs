@@ -6,15 +6,11 @@
 //! `rise` consecutive successes. A server that was never probed counts as up, so a starting director does not empty its
 //! pools.
 //!
-//! A [`Check`] covers one real server in one pool. [`ProbeScheduler`](crate::health::probes::ProbeScheduler) owns all
+//! A [`Check`] covers one real server in one pool. [`ProbeScheduler`](crate::probes::ProbeScheduler) owns all
 //! checks.
 
 #[cfg(test)]
 mod tests;
-
-pub mod data_path;
-pub mod probes;
-pub mod service_health;
 
 use std::collections::BTreeMap;
 use std::fmt;

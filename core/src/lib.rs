@@ -7,11 +7,11 @@
 //! 3. [`kernel_target`] computes one node's desired kernel state.
 //! 4. [`kernel_diff`] compares that with the kernel and orders the operations. [`change::preview`] does steps 2 to 4 as
 //!    a dry run.
-//! 5. [`health::service_health`] and [`failover`] evaluate the result, and [`doctor`] diagnoses a machine.
+//! 5. [`verdict`] and [`failover`] evaluate the result, and [`doctor`] diagnoses a machine.
 //!
 //! State machines that take `(now, input)` and return effects are in [`vip_engine`], [`lease`], [`vrrp`], [`health`],
-//! [`discovery`], [`failover`], [`fleet`], [`change`], [`events`], [`notify`], [`service_registration`] and [`pki`].
-//! [`packet`] has ARP and NDP, and [`version`] the feature levels.
+//! [`probes`], [`discovery`], [`failover`], [`fleet`], [`change`], [`events`], [`notify`], [`service_registration`] and
+//! [`pki`]. [`membership`] decides who votes, [`packet`] has ARP and NDP, and [`version`] the feature levels.
 //!
 //! A *trial* is a VIP group that the fleet only watches, usually beside keepalived. Only the public API also uses the
 //! word for a *pending* change, which is committed and awaits confirmation. *Trying* is probing a change before that.
@@ -26,21 +26,25 @@ pub mod error_chain;
 pub mod events;
 pub mod failover;
 pub mod fleet;
+pub mod fleet_id;
 pub mod health;
 pub mod kernel_diff;
 pub mod kernel_target;
 pub mod lease;
+pub mod membership;
 pub mod model;
 pub mod node_fault;
 pub mod notify;
 pub mod packet;
 pub mod pki;
+pub mod probes;
 pub mod routed_vips;
 pub mod script_output;
 pub mod service_registration;
 pub mod state;
 pub mod stored_text;
 pub mod time;
+pub mod verdict;
 pub mod version;
 pub mod vip_engine;
 pub mod vrrp;

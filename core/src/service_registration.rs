@@ -9,11 +9,11 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use crate::health::service_health::{Facts, Level, Reason, Verdict};
 use crate::kernel_target::{ServiceView, explain};
 use crate::model::{Listen, Marking, Protocol, Publication, Registry, Service, VipIndex};
 use crate::script_output::without_script_output;
 use crate::state::State;
+use crate::verdict::service_health::{Facts, Level, Reason, Verdict};
 
 /// A registry entry: one service on one of its addresses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

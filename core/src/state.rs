@@ -78,7 +78,7 @@ use crate::command::{
 };
 use crate::document::stored_changes;
 use crate::events::{Event, Kind};
-use crate::fleet::fleet_id::FleetId;
+use crate::fleet_id::FleetId;
 use crate::health::{LocalFailures, Unhealthy};
 use crate::model::{Document, Member, NodeId, Pool, PoolSource, RealServer};
 use crate::pki::ca_rotation::Authorities;

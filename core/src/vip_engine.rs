@@ -43,11 +43,13 @@
 //! The engine only schedules emissions. The caller must read the clock and ask
 //! [`Engine::may_emit_until`] immediately before each (ADR 0002 rule 4).
 
+pub mod address_prober;
 mod context;
 mod effect;
 mod engine;
 mod group;
 mod groups;
+pub mod hand_back_requests;
 mod heartbeat;
 mod holder_signs;
 mod input;
@@ -66,6 +68,7 @@ mod shared_routers;
 mod tenure;
 #[cfg(test)]
 mod tests;
+pub mod trial_observer;
 
 pub use effect::{AdvertFault, AdvertKind, Effect, Event, GroupEffect};
 pub use engine::Engine;

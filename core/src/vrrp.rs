@@ -11,14 +11,11 @@
 //! the fleet's `no_quorum` policy allows it ([`no_quorum_fallback`]).
 
 pub(crate) mod address_conflicts;
-pub mod address_prober;
 pub(crate) mod advert_comparison;
 pub mod foreign_master_coexistence;
-pub mod hand_back_requests;
 mod master;
 pub mod no_quorum_fallback;
 pub mod packet;
-pub mod trial_observer;
 pub mod virtual_router;
 
 pub use foreign_master_coexistence::Coexist;

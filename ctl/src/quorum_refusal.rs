@@ -1,6 +1,6 @@
 //! Explains a request that was refused for lack of a quorum: who is missing, what still works, and the ways on.
 
-use lvsmesh_core::health::service_health::Level;
+use lvsmesh_core::verdict::service_health::Level;
 use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1::{NodeStatus, StatusResponse, VipStatus};
 

@@ -14,6 +14,7 @@
 pub mod address;
 pub mod clock;
 pub mod conntrack;
+mod constants;
 pub mod datagram_error_queue;
 pub mod dummy_devices;
 pub mod egress_filter;
@@ -58,9 +59,10 @@ pub use socket_priority::bind_with_priority;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::net::IpAddr;
-use std::time::Duration;
 pub use vip_probe::syn::send_syn;
 
+pub use constants::TIMEOUT;
+pub(crate) use constants::{PROTOCOL_MARK, ROUTE_PROTOCOL};
 pub use error::{Errno, KernelError, ipvs_missing};
 use lvsmesh_core::kernel_diff::ConntrackRules;
 use lvsmesh_core::kernel_diff::forwarding::{link_sysctls, redirect_sysctls};
@@ -70,13 +72,6 @@ use lvsmesh_core::kernel_diff::{
     Action, Address, NodePlan, Observed, Owned, ServiceKey, ServiceSpec, Sysctl, Table,
 };
 pub use netlink_backend::Linux;
-
-/// Protocol mark (`IFA_PROTO`) on the addresses that lvsmesh adds: ASCII `L`. Linux 5.18 and later store and report it,
-/// and older kernels ignore it. `rt_addrprotos(5)` reserves only 0 to 3 for the kernel.
-pub(crate) const PROTOCOL_MARK: u8 = 0x4C;
-
-/// Timeout for one kernel response. The kernel responds within microseconds unless its network lock is held.
-pub const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Selects the kernel state that [`Kernel::observe`] reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

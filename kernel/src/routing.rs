@@ -16,13 +16,11 @@ use netlink_packet_route::route::{
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
+use crate::ROUTE_PROTOCOL;
 use crate::address::{Addresses, Link};
 use crate::error::KernelError;
 use crate::interface::ip_address_of;
 use lvsmesh_core::error_chain::chain;
-
-/// `proto 77` in `ip route` and `ip rule`: one above [`crate::PROTOCOL_MARK`].
-pub(crate) const ROUTE_PROTOCOL: u8 = 0x4D;
 
 /// The metric that the kernel assigns to an IPv6 route without one.
 const IPV6_DEFAULT_METRIC: u32 = 1024;

@@ -14,8 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ipnet::IpNet;
-use lvsmesh_core::health::probes::{ForwardingPath, wrap};
 use lvsmesh_core::model::Forwarding;
+use lvsmesh_core::probes::{ForwardingPath, wrap};
 use nix::errno::Errno;
 use socket2::{Domain, Socket, Type};
 pub use tcp::Stream;

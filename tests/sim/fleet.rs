@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lvsmesh_agent::raft::storage::{Disk, FIRST_INDEX, FIRST_TERM, LogStore, MemoryStore};
 use lvsmesh_core::command::{Apply, Candidate, Command, HealthChange, SlowStartStep};
-use lvsmesh_core::fleet::membership;
+use lvsmesh_core::membership;
 use lvsmesh_core::model::{
     Attach, Check, CheckKind, Document, Fleet, NewServers, NoQuorum, NodeId, Persistence, Pool,
     RealServer, Role, Scheduler, Service, Sorry, Vip,

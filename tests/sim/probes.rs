@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Readiness};
 use lvsmesh_core::events::Kind;
-use lvsmesh_core::health::probes::{HealthViewTracker, ProbeScheduler};
-use lvsmesh_core::health::probes::{Hint, Suspects};
 use lvsmesh_core::kernel_target::desired_service_table;
 use lvsmesh_core::model::{
     Check, CheckKind, Document, Fleet, NodeId, Pool, RealServer, Role, Service, Sorry, Vip,
 };
+use lvsmesh_core::probes::{HealthViewTracker, ProbeScheduler};
+use lvsmesh_core::probes::{Hint, Suspects};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
 

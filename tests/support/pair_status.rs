@@ -212,7 +212,7 @@ fn status_of(seen_by: NodeId, responses: NodeResponses) -> StatusResponse {
         let outcome = state.apply(state.applied() + 1, command);
         assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
     }
-    let voters = lvsmesh_core::fleet::membership::voters(state.members());
+    let voters = lvsmesh_core::membership::voters(state.members());
     let raft = RaftStatus { id: seen_by, term: TERM, voters, ..RaftStatus::default() };
     fleet_status(&state, &raft, &responses, &format!("lvs-{}", seen_by.0))
 }
@@ -246,7 +246,7 @@ fn standby(leader: NodeId) -> MemberReport {
 
 /// Returns the response of a standby that has no leader and cannot reach `other`.
 fn cut_off_from(other: NodeId) -> MemberReport {
-    let links = Links { uncalled: vec![other.0], unheard: vec![other.0] };
+    let links = Links { uncalled: vec![other.0], silent_voters: vec![other.0] };
     MemberReport { links: Some(links), ..standby(NodeId(0)) }
 }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use lvsmesh_core::fleet::membership;
+use lvsmesh_core::membership;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::Links;
@@ -97,7 +97,7 @@ pub(super) fn check_caught_up(
     if let Some(Member { name, grpc, .. }) = links.and_then(|it| find_peer(&it.uncalled)) {
         return Err(format!("it cannot reach {name} at TCP {grpc}"));
     }
-    if let Some(Member { name, .. }) = links.and_then(|it| find_peer(&it.unheard)) {
+    if let Some(Member { name, .. }) = links.and_then(|it| find_peer(&it.silent_voters)) {
         return Err(format!("lease heartbeats from {name} do not reach it at UDP {}", own.lease));
     }
     if raft.leader.is_none() || raft.voters.is_empty() {
@@ -138,13 +138,16 @@ mod tests {
             };
             check_caught_up(&fleet.state, &raft, links.as_ref()).err().unwrap_or_default()
         };
-        let unheard = |id: NodeId| Some(Links { unheard: vec![id.0], ..Links::default() });
+        let silent_voters =
+            |id: NodeId| Some(Links { silent_voters: vec![id.0], ..Links::default() });
         let all = [LVS_1, LVS_2, WEB_1];
         assert!(reason(LVS_2, &[], None).contains("has not reached it at TCP 192.168.3.102:7400"));
         assert!(reason(LVS_2, &[LVS_1], None).contains("no Raft vote"));
         assert!(reason(LVS_2, &all, None).contains("has not tested"));
-        assert!(reason(LVS_2, &all, unheard(LVS_1)).contains("from lvs-1 do not reach it at UDP"));
-        assert_eq!(reason(LVS_2, &all, unheard(WEB_1)), "");
+        assert!(
+            reason(LVS_2, &all, silent_voters(LVS_1)).contains("from lvs-1 do not reach it at UDP")
+        );
+        assert_eq!(reason(LVS_2, &all, silent_voters(WEB_1)), "");
         assert_eq!(reason(WEB_1, &[LVS_1, LVS_2], None), "");
         assert_eq!(reason(LVS_1, &[LVS_1], None), "");
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::fleet::membership;
+use lvsmesh_core::membership;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::{OLDEST, OLDEST_RELEASE};

@@ -92,7 +92,7 @@ mod tests {
     use tokio::task::JoinHandle;
     use tokio::time::sleep;
 
-    use lvsmesh_core::health::service_health::Facts;
+    use lvsmesh_core::verdict::service_health::Facts;
 
     use super::*;
     use crate::fixtures::{LVS_2, TestFleet, WEB_1, reference_document};

@@ -18,10 +18,10 @@ use lvsmesh_core::events::{
 };
 use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
 use lvsmesh_core::failover::{FleetView, Hold};
-use lvsmesh_core::health::data_path::Fault;
-use lvsmesh_core::health::probes::HealthView;
 use lvsmesh_core::model::{Member, NodeId, SetName, redacted};
+use lvsmesh_core::probes::HealthView;
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::data_path::Fault;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};

@@ -226,7 +226,7 @@ impl RankingDriver {
             state.member(*id).is_some_and(|it| fleet.channels.routes().uses_spare(it.grpc))
         };
         own.on_spares = voters.iter().copied().filter(is_on_spare).collect();
-        own.unheard = self.fitness_reports.unheard(fleet.identity.id, voters);
+        own.silent_voters = self.fitness_reports.silent_voters(fleet.identity.id, voters);
         let holding = matches!(*fleet.lease.tenure.borrow(), Tenure::Holding { .. });
         {
             let lease_status = fleet.lease.status.borrow();

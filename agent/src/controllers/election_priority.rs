@@ -13,7 +13,7 @@ use lvsmesh_core::kernel_target::{Interfaces, election_rank};
 use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::{Member, NodeId, SetName, Vip};
 use lvsmesh_core::state::State;
-use lvsmesh_core::vrrp::hand_back_requests::HandBackRequests;
+use lvsmesh_core::vip_engine::hand_back_requests::HandBackRequests;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

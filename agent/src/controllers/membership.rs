@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use lvsmesh_core::command::Command;
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::fleet::adaptive_quorum;
-use lvsmesh_core::fleet::fleet_id::FleetId;
-use lvsmesh_core::fleet::membership::{self, Change, UnavailableMembers};
+use lvsmesh_core::failover::adaptive_quorum;
 use lvsmesh_core::fleet::vote_swap;
+use lvsmesh_core::fleet_id::FleetId;
+use lvsmesh_core::membership::{self, Change, UnavailableMembers};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::OLDEST;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use lvsmesh_core::kernel_target::Interfaces;
 use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::state::State;
-use lvsmesh_core::vrrp::trial_observer::{Observation, TrialObserver};
+use lvsmesh_core::vip_engine::trial_observer::{Observation, TrialObserver};
 use lvsmesh_kernel::clock::raw_now;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;

@@ -15,8 +15,8 @@ use lvsmesh_core::command::Command;
 use lvsmesh_core::events::Fact;
 use lvsmesh_core::failover::director_ranking::Criterion;
 use lvsmesh_core::failover::{self, FleetView, Move, Progress, Route, Step};
-use lvsmesh_core::fleet::membership::missing_vote_reason;
 use lvsmesh_core::lease::Input;
+use lvsmesh_core::membership::missing_vote_reason;
 use lvsmesh_core::model::{Member, NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
@@ -433,7 +433,7 @@ async fn select_best_target(fleet: &FleetHandle) -> Result<Member, CallError> {
     } else {
         reasons.join("; ")
     };
-    Err(CallError::NobodyFit { reason })
+    Err(CallError::NoEligibleDirector { reason })
 }
 
 /// Returns the reachable other voter with the newest log, whether or not it may hold the VIPs.

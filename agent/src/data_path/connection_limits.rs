@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::health::data_path::{ConnectionLimits, limited_services};
 use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_core::kernel_target::service_names_by_key;
+use lvsmesh_core::verdict::data_path::{ConnectionLimits, limited_services};
 use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::ipvs::{Ipvs, Listing};

@@ -7,10 +7,10 @@ use std::net::IpAddr;
 use std::net::SocketAddr;
 
 use futures_util::future::join_all;
-use lvsmesh_core::health::data_path::{
+use lvsmesh_core::model::Forwarding;
+use lvsmesh_core::verdict::data_path::{
     BATCH, Clients, Diagnosis, Evidence, Hop, Listener, Probe, Reply, Scheduled, Server, diagnose,
 };
-use lvsmesh_core::model::Forwarding;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::interface::next_hop;
 use lvsmesh_kernel::send_syn;

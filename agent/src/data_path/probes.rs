@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ipnet::IpNet;
-use lvsmesh_core::health::data_path::{BATCH, Probe, Reply, Sample};
 use lvsmesh_core::model::{Member, NodeId, SetName};
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::data_path::{BATCH, Probe, Reply, Sample};
 use lvsmesh_kernel::interface::{look_up, next_hop};
 use lvsmesh_kernel::neighbour::Neighbour;
 use lvsmesh_kernel::raw::send_syns;

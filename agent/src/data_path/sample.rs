@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::health::data_path::{Entry, Sample};
 use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_core::kernel_target::connection_table::mark_of_template;
 use lvsmesh_core::model::Protocol;
+use lvsmesh_core::verdict::data_path::{Entry, Sample};
 use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::{Connection, Connections};
 use nix::sys::resource::{UsageWho, getrusage};
@@ -77,7 +77,7 @@ fn build_sample(
 mod tests {
     use std::cell::Cell;
 
-    use lvsmesh_core::health::data_path::TICK;
+    use lvsmesh_core::verdict::data_path::TICK;
 
     use super::*;
 

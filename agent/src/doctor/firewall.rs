@@ -9,11 +9,11 @@ use lvsmesh_core::doctor::{
     FirewallReport, MasqueradeTrap, PacketRoutes, check_conntrack_table, check_firewall,
     check_masquerade,
 };
-use lvsmesh_core::health::data_path::{Diagnosis, listeners};
 use lvsmesh_core::kernel_diff::CONNTRACK_SYSCTL;
 use lvsmesh_core::kernel_diff::Sysctl;
 use lvsmesh_core::model::{AllowedDirectors, Forwarding, Member, Vip};
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::data_path::{Diagnosis, listeners};
 use lvsmesh_kernel::interface::next_hop;
 use lvsmesh_kernel::list_firewall_rules;
 use lvsmesh_kernel::{conntrack, macvlan, sysctl};

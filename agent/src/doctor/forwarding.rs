@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use lvsmesh_core::doctor::network::Interface;
 use lvsmesh_core::doctor::{Check, Finding};
-use lvsmesh_core::health::data_path::{Evidence, Listener, Server, diagnose, listeners};
-use lvsmesh_core::health::probes::wrap;
 use lvsmesh_core::model::Forwarding;
+use lvsmesh_core::probes::wrap;
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::data_path::{Evidence, Listener, Server, diagnose, listeners};
 use lvsmesh_kernel::interface::next_hop;
 use socket2::SockRef;
 

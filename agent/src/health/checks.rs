@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::command::DynamicWeight;
-use lvsmesh_core::health::probes::Suspects;
-use lvsmesh_core::health::probes::{Change, ProbeScheduler, Query};
 use lvsmesh_core::model::{self, NodeId};
+use lvsmesh_core::probes::Suspects;
+use lvsmesh_core::probes::{Change, ProbeScheduler, Query};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
 use lvsmesh_kernel::vip_probe::ProbeChannels;

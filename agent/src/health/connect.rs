@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use lvsmesh_core::health::probes::ForwardingPath;
+use lvsmesh_core::probes::ForwardingPath;
 use lvsmesh_kernel::datagram_error_queue::enable_icmp_errors;
 use lvsmesh_kernel::vip_probe::{ProbeChannels, Stream};
 use nix::errno::Errno;

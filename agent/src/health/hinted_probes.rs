@@ -1,7 +1,7 @@
-//! Runs the probes that hints start. [`Suspects`](lvsmesh_core::health::probes::Suspects) selects them.
+//! Runs the probes that hints start. [`Suspects`](lvsmesh_core::probes::Suspects) selects them.
 
-use lvsmesh_core::health::probes::{Hint, HintedProbe};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::probes::{Hint, HintedProbe};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::task::JoinSet;

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lvsmesh_core::health::probes::{Hint, watched_ports};
 use lvsmesh_core::model::{NodeId, Protocol};
+use lvsmesh_core::probes::{Hint, watched_ports};
 use lvsmesh_kernel::socket_listing::listening;
 use lvsmesh_proto::internal::v1::{ListenerHint, PingRequest};
 use tokio::sync::{broadcast, watch};

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use futures_util::future::join_all;
-use lvsmesh_core::health::probes::queries;
+use lvsmesh_core::probes::queries;
 use lvsmesh_core::state::State;
 use tokio::sync::{mpsc, oneshot, watch};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use lvsmesh_core::health::probes::{ProbeScheduler, Query};
+use lvsmesh_core::probes::{ProbeScheduler, Query};
 use tokio::sync::watch;
 
 use crate::fleet::local::local_service_health::CheckProgress;

@@ -15,8 +15,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::health::probes::Query;
 use lvsmesh_core::model::{Check, CheckKind};
+use lvsmesh_core::probes::Query;
 use lvsmesh_kernel::vip_probe::ProbeChannels;
 use tokio::time::{Instant, timeout};
 

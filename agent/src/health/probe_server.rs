@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use lvsmesh_core::health::probes::queries;
 use lvsmesh_core::model::{Check, Document, PoolSource, RealServer};
+use lvsmesh_core::probes::queries;
 use lvsmesh_proto::internal::v1::{ProbeRequest, ProbeResponse, SecondOpinionRequest};
 use lvsmesh_proto::v1;
 

@@ -4,8 +4,8 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use lvsmesh_core::health::probes::{Delegate, Query};
 use lvsmesh_core::model::{Check, Pool, RealServer};
+use lvsmesh_core::probes::{Delegate, Query};
 use lvsmesh_proto::internal::v1::{ProbeRequest, ProbeResponse};
 use tonic::Status;
 

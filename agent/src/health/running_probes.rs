@@ -1,6 +1,6 @@
 //! Starts the probes that are due, and records their results.
 
-use lvsmesh_core::health::probes::{Change, Query};
+use lvsmesh_core::probes::{Change, Query};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use lvsmesh_common::atomic_file;
 use lvsmesh_core::health::LocalFailures;
-use lvsmesh_core::health::probes::RoutedResults;
+use lvsmesh_core::probes::RoutedResults;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;

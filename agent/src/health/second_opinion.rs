@@ -1,4 +1,4 @@
-//! Requests that other directors repeat a failed or slow probe. [`lvsmesh_core::health::probes::SecondOpinion`] selects
+//! Requests that other directors repeat a failed or slow probe. [`lvsmesh_core::probes::SecondOpinion`] selects
 //! the probes and the directors.
 
 use std::pin::pin;
@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use lvsmesh_core::health::probes::passes_on_timeout;
-use lvsmesh_core::health::probes::{Query, SecondOpinion};
 use lvsmesh_core::model::Check;
+use lvsmesh_core::probes::passes_on_timeout;
+use lvsmesh_core::probes::{Query, SecondOpinion};
 use lvsmesh_proto::internal::v1::SecondOpinionRequest;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};

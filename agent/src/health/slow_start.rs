@@ -1,10 +1,10 @@
 //! Raises the weight of recovered real servers step by step, by proposing [`Command::SlowStart`].
-//! [`lvsmesh_core::health::probes::SlowStart`] schedules the steps.
+//! [`lvsmesh_core::probes::SlowStart`] schedules the steps.
 
 use std::time::Duration;
 
 use lvsmesh_core::command::Command;
-use lvsmesh_core::health::probes::SlowStart;
+use lvsmesh_core::probes::SlowStart;
 use lvsmesh_core::time::{Mono, nanos};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};

@@ -9,8 +9,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::health::probes::{HealthView, HealthViewTracker, ProbeScheduler, RoutedResults};
 use lvsmesh_core::model::{Document, Member, NodeId};
+use lvsmesh_core::probes::{HealthView, HealthViewTracker, ProbeScheduler, RoutedResults};
 use tokio::sync::watch;
 use tokio::time::interval;
 use tokio_util::sync::CancellationToken;

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::vrrp::address_prober::{AddressProber, AddressUse, LocalLink, NewAddresses};
+use lvsmesh_core::vip_engine::address_prober::{
+    AddressProber, AddressUse, LocalLink, NewAddresses,
+};
 use lvsmesh_kernel::gateway::gateways;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::machine_addresses;

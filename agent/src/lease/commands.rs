@@ -13,7 +13,7 @@ use lvsmesh_core::model::{NodeId, SetName, Vip};
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vip_engine::MoveError;
-use lvsmesh_core::vrrp::hand_back_requests::HandBacks;
+use lvsmesh_core::vip_engine::hand_back_requests::HandBacks;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use lvsmesh_core::model::{Attach, Vip};
 use lvsmesh_core::vip_engine::Packet;
-use lvsmesh_core::vrrp::trial_observer::InterfaceState;
+use lvsmesh_core::vip_engine::trial_observer::InterfaceState;
 
 use super::advert_socket::{AdvertKey, AdvertSocket, AdvertSocketSpec};
 use super::interface::{Interface, ResolveError, resolve_interfaces};

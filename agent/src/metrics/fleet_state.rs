@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use lvsmesh_core::command::SourceStatus;
 use lvsmesh_core::doctor::LongLivedCertificate;
 use lvsmesh_core::failover::Hold;
-use lvsmesh_core::health::service_health::{Facts, Level};
 use lvsmesh_core::kernel_target::discovery_pause;
 use lvsmesh_core::kernel_target::{explain, sorry_pool_activity};
 use lvsmesh_core::model::{Pool, SetName};
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::service_health::{Facts, Level};
 use lvsmesh_kernel::clock::unix_ms;
 
 use super::sample::{Sample, labelled_sample};

@@ -69,7 +69,7 @@ pub(crate) fn clear(data_dir: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_core::fleet::fleet_id::FleetId;
+    use lvsmesh_core::fleet_id::FleetId;
     use lvsmesh_core::model::NodeId;
 
     use super::*;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::events::{Event, Kind};
-use lvsmesh_core::health::service_health::Facts;
 use lvsmesh_core::notify::mail_text::{MailText, compose_mail};
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::service_health::Facts;
 
 /// A notification, before it is formatted for a specific target.
 #[derive(Clone, Debug)]

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::fleet::membership::Change;
 use lvsmesh_core::lease::Timing;
+use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::Member;
 
 use super::issuer::Issuer;

@@ -16,9 +16,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::command::Outcome;
-use lvsmesh_core::fleet::membership::Change;
 use lvsmesh_core::fleet::sole_voter::LogPosition;
 use lvsmesh_core::lease::{Input, RaftView};
+use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::raw::set_highest_nice_priority;

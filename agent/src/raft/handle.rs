@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use lvsmesh_core::command::{AdaptiveStep, Command, Outcome};
-use lvsmesh_core::fleet::adaptive_quorum::is_strict_due;
-use lvsmesh_core::fleet::membership::Change;
-use lvsmesh_core::fleet::peer_identity::FleetView;
+use lvsmesh_core::failover::adaptive_quorum::is_strict_due;
+use lvsmesh_core::fleet::peer_identity::KnownMembers;
 use lvsmesh_core::fleet::sole_voter::{LogPosition, Objection};
+use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::version::OLDEST;
@@ -252,7 +252,7 @@ impl RaftHandle {
                     && status.leader.and_then(|id| state.member(id)).is_some_and(may_lead)
             };
             let (local_id, voters, leader) = (status.id, status.voters.clone(), status.leader);
-            FleetView { own: local_id, epoch, state, voters, departing, leader, up_to_date }
+            KnownMembers { own: local_id, epoch, state, voters, departing, leader, up_to_date }
         })
     }
 

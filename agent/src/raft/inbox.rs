@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc;
 
 use lvsmesh_core::command::Outcome;
-use lvsmesh_core::fleet::membership::Change;
 use lvsmesh_core::fleet::sole_voter::{LogPosition, Objection};
+use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::NodeId;
 use raft::eraftpb::Message;
 use tokio::sync::oneshot;

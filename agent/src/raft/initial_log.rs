@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use lvsmesh_core::command::{Apply, Candidate, Command};
-use lvsmesh_core::fleet::fleet_id::FleetId;
+use lvsmesh_core::fleet_id::FleetId;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::pki::join_tokens::JoinTokens;
 use lvsmesh_core::state::{Inconsistent, Parts, State};

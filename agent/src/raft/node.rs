@@ -40,8 +40,8 @@ mod vote_withholding;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lvsmesh_core::fleet::membership::Change;
 use lvsmesh_core::fleet::sole_voter::LogPosition;
+use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::NodeId;
 use prost::Message as _;
 use raft::eraftpb::{

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use lvsmesh_core::fleet::membership::{self, Configuration};
 use lvsmesh_core::fleet::node_down::Survivor;
+use lvsmesh_core::membership::{self, Configuration};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use lvsmesh_core::health::LocalFailures;
-use lvsmesh_core::health::probes::RoutedResults;
+use lvsmesh_core::probes::RoutedResults;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Announcement, Route, RouteReport};
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::health::probes::Reach;
+use lvsmesh_core::probes::Reach;
 use lvsmesh_core::routed_vips::{Announcer, Decision, Freshness, Inputs, has_other_ready_director};
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::clock::raw_now;
@@ -167,7 +167,7 @@ impl RouteController<'_> {
                 included: state.member(identity.id).is_some_and(|it| vip.routed.includes(it)),
                 unserved: vip.routed.unserved,
                 warm_up: vip.routed.warm_up(state.document().fleet.ipvs.sync.is_some()),
-                doubt: demotion_reason.as_deref(),
+                demotion_reason: demotion_reason.as_deref(),
                 cut_off,
                 pool_failed: handles.probe_results.borrow().with_failed_pool.contains(&vip.name),
                 pending: pending.or(unprobed),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lvsmesh_core::command::Export;
-use lvsmesh_core::health::probes::RoutedResults;
+use lvsmesh_core::probes::RoutedResults;
 use lvsmesh_core::routed_vips::Freshness;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;

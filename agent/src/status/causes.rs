@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::failover::{Outage, policy};
-use lvsmesh_core::fleet::membership::MAX_VOTING_DIRECTORS;
-use lvsmesh_core::health::service_health::Facts;
+use lvsmesh_core::membership::MAX_VOTING_DIRECTORS;
 use lvsmesh_core::model::{AllowedDirectors, NodeId, SetName};
 use lvsmesh_core::node_fault::{FaultKind, NodeFault};
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::service_health::Facts;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::{CauseKind, DirectorState, Severity, TrackResult};
 use lvsmesh_proto::v1;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::document::advice_on_voters;
 use lvsmesh_core::failover::directors_for_policy;
-use lvsmesh_core::fleet::membership::MAX_VOTING_DIRECTORS;
 use lvsmesh_core::fleet::peer_identity::SECOND_INIT;
 use lvsmesh_core::fleet::vote_swap;
 use lvsmesh_core::kernel_target::ServiceView;
+use lvsmesh_core::membership::MAX_VOTING_DIRECTORS;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::{Severity, SyncState};

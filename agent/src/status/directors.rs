@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use lvsmesh_core::change::preview::no_standby_notes;
 use lvsmesh_core::failover::director_ranking::Criterion;
 use lvsmesh_core::failover::{FleetView, Loss};
-use lvsmesh_core::health::probes::HealthView;
-use lvsmesh_core::health::service_health::Reason;
 use lvsmesh_core::kernel_target::set_directors;
 use lvsmesh_core::model::{Member, SetName, Vip, text};
 use lvsmesh_core::node_fault::{FaultId, NodeFault};
+use lvsmesh_core::probes::HealthView;
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::service_health::Reason;
 use lvsmesh_proto::internal::status::{DirectorState, Severity};
 use lvsmesh_proto::v1;
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use lvsmesh_core::command::{Announcement, Route};
-use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::kernel_target;
 use lvsmesh_core::model::{Member, Service, Vip};
 use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::service_health::Level;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 

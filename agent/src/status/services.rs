@@ -1,9 +1,9 @@
 //! Status and problems of services and their real servers.
 
-use lvsmesh_core::health::service_health::{Facts, Level, Reason};
 use lvsmesh_core::kernel_target::{RealServerView, ServiceView};
 use lvsmesh_core::model::PoolIndex;
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::service_health::{Facts, Level, Reason};
 use lvsmesh_proto::internal::status::{RealServerState, Severity};
 use lvsmesh_proto::v1;
 

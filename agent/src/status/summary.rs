@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use lvsmesh_core::health::service_health::{Facts, Level};
 use lvsmesh_core::model::Document;
+use lvsmesh_core::verdict::service_health::{Facts, Level};
 use lvsmesh_proto::internal::status::{DirectorState, EMPTY_FLEET_STATE, Severity};
 use lvsmesh_proto::v1;
 

@@ -9,16 +9,16 @@ use std::net::SocketAddr;
 use lvsmesh_core::command::SourceStatus;
 use lvsmesh_core::command::{Command, Discovered, Drain, HealthChange, Place, Readiness};
 use lvsmesh_core::failover::SetReport;
-use lvsmesh_core::health::probes::Differing;
 use lvsmesh_core::model::SetName;
 use lvsmesh_core::model::{Check, CheckKind, Discovery, FileSource, NoQuorum, RealServer};
 use lvsmesh_core::model::{Document, PoolSource};
 use lvsmesh_core::node_fault::FaultKind;
 use lvsmesh_core::node_fault::NodeFault;
+use lvsmesh_core::probes::Differing;
 
 use lvsmesh_proto::v1::StatusResponse;
 
-use lvsmesh_core::health::probes::HealthView;
+use lvsmesh_core::probes::HealthView;
 
 use super::*;
 use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, ip, reference_document};

@@ -1,8 +1,8 @@
 //! The status of VIP groups on trial, and their problems.
 
-use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::model::{AllowedDirectors, Vip};
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::service_health::Level;
 use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::failover::{ClaimProgress, ClaimReport};
-use lvsmesh_core::health::service_health::{Facts, Level, Reason};
 use lvsmesh_core::model::{AllowedDirectors, NodeId, Vip};
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::service_health::{Facts, Level, Reason};
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::status::{LEASE_AUTHORITY, Severity};
 use lvsmesh_proto::v1;

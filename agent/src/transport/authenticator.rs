@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response};
-use lvsmesh_core::fleet::peer_identity::{Claim, FleetView, Mismatch};
+use lvsmesh_core::fleet::peer_identity::{Claim, KnownMembers, Mismatch};
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
 use tonic::body::Body;
@@ -27,7 +27,7 @@ const CALLEE_HEADER: &str = "lvsmesh-to";
 
 /// Verifies peers against this node's current view of its fleet.
 #[derive(Clone)]
-pub(crate) struct Authenticator(Arc<dyn Fn() -> FleetView + Send + Sync>);
+pub(crate) struct Authenticator(Arc<dyn Fn() -> KnownMembers + Send + Sync>);
 
 impl fmt::Debug for Authenticator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -36,18 +36,18 @@ impl fmt::Debug for Authenticator {
 }
 
 impl Authenticator {
-    pub(crate) fn new(view: impl Fn() -> FleetView + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(view: impl Fn() -> KnownMembers + Send + Sync + 'static) -> Self {
         Self(Arc::new(view))
     }
 
     /// Creates an authenticator with a fixed view, for commands that read the state from disk while the agent is
     /// stopped.
     pub(crate) fn offline(own: NodeId, epoch: u64, state: State) -> Self {
-        let view = FleetView { own, epoch, state: Arc::new(state), ..FleetView::default() };
+        let view = KnownMembers { own, epoch, state: Arc::new(state), ..KnownMembers::default() };
         Self::new(move || view.clone())
     }
 
-    pub(crate) fn fleet_view(&self) -> FleetView {
+    pub(crate) fn known_members(&self) -> KnownMembers {
         (self.0)()
     }
 
@@ -57,7 +57,7 @@ impl Authenticator {
         expected: Option<NodeId>,
         der: &[u8],
     ) -> Result<(), BoxError> {
-        let (view, peer) = (self.fleet_view(), Peer::from_der(der)?);
+        let (view, peer) = (self.known_members(), Peer::from_der(der)?);
         let other_node = |message| PeerError { kind: PeerErrorKind::OtherNode, message }.into();
         if peer.kind != PeerKind::Node || peer.fleet != view.state.fleet() {
             let message = format!("{peer} of fleet `{}` answers at that address", peer.fleet);
@@ -92,7 +92,7 @@ impl From<SocketAddr> for Callee {
 }
 
 /// Adds this node's fleet ID and node ID.
-pub(crate) fn write_identity_headers(view: &FleetView, headers: &mut HeaderMap) {
+pub(crate) fn write_identity_headers(view: &KnownMembers, headers: &mut HeaderMap) {
     headers.insert(NODE_HEADER, view.own.0.into());
     if let Some(id) =
         view.state.fleet_id().and_then(|id| HeaderValue::try_from(id.to_string()).ok())
@@ -160,7 +160,7 @@ impl Service<Request<Body>> for PeerChannel {
             let failed =
                 Status::from_header_map(response.headers()).is_some_and(|it| it.code() != Code::Ok);
             if let Some(authenticator) = authenticator.filter(|_| !failed) {
-                let view = authenticator.fleet_view();
+                let view = authenticator.known_members();
                 let claim = read_claimed_identity(response.headers());
                 check_responder_identity(&view, expected, &claim).map_err(PeerError::from)?;
             }
@@ -170,7 +170,7 @@ impl Service<Request<Body>> for PeerChannel {
 }
 
 fn check_responder_identity(
-    view: &FleetView,
+    view: &KnownMembers,
     expected: Option<NodeId>,
     claim: &Claim,
 ) -> Result<(), Mismatch> {

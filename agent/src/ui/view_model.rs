@@ -8,10 +8,10 @@ use lvsmesh_core::command::{RevisionSummary, Verdict};
 use lvsmesh_core::document::Change;
 use lvsmesh_core::document::secrets::{redact_change, redact_revision_message};
 use lvsmesh_core::events::Event;
-use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::model::{PoolIndex, RealServer, SetName};
 use lvsmesh_core::state::{History, State};
 use lvsmesh_core::stored_text::AuditedCommand;
+use lvsmesh_core::verdict::service_health::Level;
 use lvsmesh_proto::internal::status::{DirectorState, RealServerState};
 use lvsmesh_proto::v1::{
     DirectorRoute, NodeStatus, RealServerStatus, ServiceStatus, StatusResponse, TrackedItem,

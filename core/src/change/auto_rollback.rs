@@ -16,11 +16,11 @@ use std::time::Duration;
 pub use routing::{lockout_warnings, with_reverted_routing};
 
 use crate::command::{ConfirmationUpdate, RemovalDrain};
-use crate::health::service_health::{Facts, Level, Reason};
 use crate::kernel_target::explain;
 use crate::model::text;
 use crate::state::{PendingChange, State};
 use crate::time::Mono;
+use crate::verdict::service_health::{Facts, Level, Reason};
 
 /// How long a service may fail before an early rollback. After a change, real servers need time to configure their
 /// network settings, and new ones need to be probed.

@@ -14,9 +14,9 @@ use std::net::IpAddr;
 use super::finding::{Check, Finding, Severity};
 use super::ruleset::Fate;
 use super::service_packets::{PacketRoutes, ServicePackets, nat_servers};
-use crate::health::data_path::{Diagnosis, Hop, Listener};
 use crate::model::text::summarize;
 use crate::model::{Document, Forwarding, Service, VipIndex};
+use crate::verdict::data_path::{Diagnosis, Hop, Listener};
 
 const TRANSLATION_REMEDY: &str = "run the container with `--network host`, or limit the rule to another address; \
      `iptables-save -t nat` or `nft list ruleset` shows it";
@@ -255,8 +255,8 @@ impl Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::data_path::Server;
     use crate::model::{Listen, Marking, PortRange, Protocol, Vip};
+    use crate::verdict::data_path::Server;
 
     const FIREWALLD: &str = include_str!("../../../tests/data/firewalld-1.3.3.nft");
     const JUMPS_TO_DROP: &str = "*filter\n:INPUT DROP [0:0]\n-A INPUT -j before\n\

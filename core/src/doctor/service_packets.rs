@@ -7,8 +7,8 @@
 use std::net::IpAddr;
 
 use super::ruleset::{Fate, Hook, Host, Packet, Ruleset, StateFilter};
-use crate::health::data_path::{Listener, Server};
 use crate::model::{Document, Forwarding, Listen, Protocol, Service, Vip};
+use crate::verdict::data_path::{Listener, Server};
 
 /// The interfaces that a director's packets use. A list has the alternatives, and is empty if they are not known.
 pub trait PacketRoutes {

@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 
 pub(crate) use damping::{CONFIRM_DELAY, Damping};
 
-use crate::health::probes::HealthView;
 use crate::model::ByGroup;
 use crate::node_fault;
 use crate::node_fault::NodeFault;
+use crate::probes::HealthView;
 
 /// A director's own assessment of its ability to serve.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

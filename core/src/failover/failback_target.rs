@@ -2,7 +2,7 @@
 
 use super::outage::{Loss, Outage};
 use super::view::{FleetView, Hold, NodeView};
-use crate::fleet::membership::missing_vote_reason;
+use crate::membership::missing_vote_reason;
 use crate::model::NodeId;
 use crate::node_fault::NodeFault;
 

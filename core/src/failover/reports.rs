@@ -47,15 +47,15 @@ impl<T> Reports<T> {
 
     /// Returns the other voters whose datagrams do not reach this node directly.
     #[must_use]
-    pub fn unheard(&self, local_id: NodeId, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    pub fn silent_voters(&self, local_id: NodeId, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let others = voters.iter().copied().filter(|id| *id != local_id);
         others.filter(|id| !self.direct_received_at.contains_key(id)).collect()
     }
 
     /// Returns the reports to relay to `to`, which does not receive them directly. Excludes relayed reports.
     pub fn missed_by(&self, to: NodeId, view: &FleetView) -> impl Iterator<Item = &T> {
-        let unheard = view.nodes.get(&to).into_iter().flat_map(|node| &node.unheard);
-        unheard
+        let silent_voters = view.nodes.get(&to).into_iter().flat_map(|node| &node.silent_voters);
+        silent_voters
             .filter(|id| self.direct_received_at.contains_key(id))
             .filter_map(|id| Some(&self.entries.get(id)?.report))
     }

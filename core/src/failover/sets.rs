@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::view::{FleetView, Hold, Move, NodeView, Route, policy};
 use crate::failover::director_ranking::{Criterion, Deficit, Programs, Score};
-use crate::health::probes::HealthView;
 use crate::kernel_target::set_directors;
 use crate::model::{NodeId, SetName};
 use crate::node_fault;
 use crate::node_fault::NodeFault;
+use crate::probes::HealthView;
 use crate::state::State;
 use crate::vrrp::no_quorum_fallback::Policy;
 

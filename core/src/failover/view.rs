@@ -52,7 +52,7 @@ pub struct NodeView {
     /// Voters whose gRPC port the node cannot reach.
     pub unreachable: BTreeSet<NodeId>,
     /// Voters whose lease datagrams the node does not receive.
-    pub unheard: BTreeSet<NodeId>,
+    pub silent_voters: BTreeSet<NodeId>,
     /// Voters that the node calls at their spare addresses. Only the node itself knows them.
     pub on_spares: BTreeSet<NodeId>,
     pub groups: ByGroup<GroupView>,
@@ -197,7 +197,7 @@ impl FleetView {
     }
 
     pub(super) fn has_datagram_link(&self, first: NodeId, second: NodeId) -> bool {
-        self.are_mutually_reachable(first, second, |node| &node.unheard)
+        self.are_mutually_reachable(first, second, |node| &node.silent_voters)
     }
 
     fn can_write_log(&self, id: NodeId) -> bool {

@@ -9,7 +9,7 @@ mod tests;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::fleet::fleet_id::FleetId;
+use crate::fleet_id::FleetId;
 use crate::model::{Member, NodeId};
 use crate::state::State;
 
@@ -35,9 +35,9 @@ pub struct Claim {
     pub certificate: Option<NodeCertificate>,
 }
 
-/// This node's view of its fleet.
+/// What this node knows about the members of its fleet.
 #[derive(Clone, Debug, Default)]
-pub struct FleetView {
+pub struct KnownMembers {
     /// This node's ID.
     pub own: NodeId,
     /// Number of times that the fleet was recovered from a surviving node, according to this node.
@@ -123,7 +123,7 @@ impl Identified {
     }
 }
 
-impl FleetView {
+impl KnownMembers {
     /// Identifies a peer.
     ///
     /// # Errors

@@ -3,26 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use super::membership::Configuration;
 use crate::command::{Apply, Candidate, Command};
+use crate::membership::Configuration;
 use crate::model::{Document, NoQuorum, NodeId, Role, Vip};
 use crate::state::State;
 
 /// The members are named `n1`, `n2` and so on, and node 1 leads.
-pub(super) struct TestFleet {
-    pub(super) state: State,
-    pub(super) voters: BTreeSet<NodeId>,
-    pub(super) learners: BTreeSet<NodeId>,
-    pub(super) heard: BTreeSet<NodeId>,
-    pub(super) matched: BTreeMap<NodeId, u64>,
+pub(crate) struct TestFleet {
+    pub(crate) state: State,
+    pub(crate) voters: BTreeSet<NodeId>,
+    pub(crate) learners: BTreeSet<NodeId>,
+    pub(crate) heard: BTreeSet<NodeId>,
+    pub(crate) matched: BTreeMap<NodeId, u64>,
 }
 
-pub(super) fn ids(ids: &[u64]) -> BTreeSet<NodeId> {
+pub(crate) fn ids(ids: &[u64]) -> BTreeSet<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
 
 /// `role` is `d` for a director, or `r` for a real server.
-pub(super) fn candidate(number: u8, role: char) -> Candidate {
+pub(crate) fn candidate(number: u8, role: char) -> Candidate {
     let address = SocketAddr::from(([192, 0, 2, number], 7400));
     Candidate {
         name: format!("n{number}"),
@@ -33,7 +33,7 @@ pub(super) fn candidate(number: u8, role: char) -> Candidate {
     }
 }
 
-pub(super) fn document(policy: NoQuorum) -> Document {
+pub(crate) fn document(policy: NoQuorum) -> Document {
     let vip = Vip::new("web", "eth0", 51, vec![[192, 0, 2, 100].into()]);
     let mut document = Document { vips: vec![vip], ..Document::default() };
     (document.fleet.name, document.fleet.no_quorum) = ("blue".into(), policy);
@@ -42,13 +42,13 @@ pub(super) fn document(policy: NoQuorum) -> Document {
 
 impl TestFleet {
     /// Creates a member for each letter of `roles`. All are reachable and up to date.
-    pub(super) fn new(roles: &str, policy: NoQuorum) -> Self {
+    pub(crate) fn new(roles: &str, policy: NoQuorum) -> Self {
         let mut candidates = (1..).zip(roles.chars()).map(|(number, role)| candidate(number, role));
         let mut state = State::init("blue", candidates.next().unwrap());
         for candidate in candidates {
             state.apply(state.applied() + 1, Command::Admit(candidate));
         }
-        let voters = super::membership::voters(state.members());
+        let voters = crate::membership::voters(state.members());
         let heard: BTreeSet<NodeId> = state.members().map(|it| it.id).collect();
         let matched = heard.iter().map(|id| (*id, u64::MAX)).collect();
         let mut fleet = Self { state, learners: &heard - &voters, voters, heard, matched };
@@ -56,21 +56,21 @@ impl TestFleet {
         fleet
     }
 
-    pub(super) fn commit(&mut self, command: Command) {
+    pub(crate) fn commit(&mut self, command: Command) {
         self.state.apply(self.state.applied() + 1, command);
     }
 
-    pub(super) fn apply(&mut self, document: Document) {
+    pub(crate) fn apply(&mut self, document: Document) {
         let (author, message) = (String::new(), String::new());
         let apply = Apply { document, expected_revision: None, author, message, unix_ms: 0 };
         self.commit(Command::Apply(apply));
     }
 
-    pub(super) fn remove(&mut self, name: &str) {
+    pub(crate) fn remove(&mut self, name: &str) {
         self.commit(Command::Remove { name: name.into(), vacates: true });
     }
 
-    pub(super) const fn config(&self) -> Configuration<'_> {
+    pub(crate) const fn config(&self) -> Configuration<'_> {
         Configuration {
             voters: &self.voters,
             learners: &self.learners,

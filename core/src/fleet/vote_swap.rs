@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::membership::{Configuration, desired_voters};
 use crate::document::sets_without_voter;
+use crate::membership::{Configuration, desired_voters};
 use crate::model::{Member, NodeId, SetName};
 use crate::state::State;
 

@@ -4,7 +4,7 @@
 //!
 //! 1. Here: add it to [`CheckKind`], and its settings to [`Check`]. It has a port and connects by TCP, unless
 //!    [`CheckKind::has_port`] and [`CheckKind::connects`] exclude it. Review the other predicates too, and
-//!    `core/src/health/probes/suspects.rs` if it uses UDP: the compiler reports neither.
+//!    `core/src/probes/suspects.rs` if it uses UDP: the compiler reports neither.
 //! 2. `core/src/document/feature_level.rs`: give it a level.
 //! 3. `proto/lvsmesh/v1/desired.proto` and `proto/src/convert/document/check.rs`: store and send it.
 //! 4. `agent/src/health/probe.rs` and a new file in `probe/`: implement the probe. It must fail on a garbage response.

@@ -8,12 +8,12 @@ use std::net::SocketAddr;
 
 use super::missing_holder;
 use crate::events::{Event, Kind};
-use crate::health::service_health::{Facts, Holding, Level, Reason};
 use crate::kernel_target::{ServiceView, explain};
 use crate::model::SetName;
 use crate::model::text;
 use crate::script_output::without_script_output;
 use crate::state::State;
+use crate::verdict::service_health::{Facts, Holding, Level, Reason};
 
 /// Maximum number of items in the subject.
 const MAX_HEADLINES: usize = 3;

@@ -22,7 +22,7 @@ pub struct Inputs<'a> {
     /// The group's `routed.warm_up` setting.
     pub warm_up: Duration,
     /// A local problem that demotes this director's route from ready to spare, if there is one.
-    pub doubt: Option<&'a str>,
+    pub demotion_reason: Option<&'a str>,
     /// Set, with details, if this director cannot reach real servers that other directors reach.
     pub cut_off: Option<&'a str>,
     /// Whether all real servers of one of the group's pools fail this director's own checks.
@@ -128,11 +128,12 @@ impl Announcer {
             true => format!("{drain}; it withdraws once the router sends it no more packets"),
             false => format!("{drain}; no other director is known to export a ready route"),
         });
-        let doubt = inputs.doubt.or(inputs.cut_off).or(inputs.pending.filter(|_| !was_ready));
+        let demotion_reason =
+            inputs.demotion_reason.or(inputs.cut_off).or(inputs.pending.filter(|_| !was_ready));
         let warming_up = || format!("it is warming up for {}", text::duration(inputs.warm_up));
         let reason = draining
             .or_else(|| fault.clone())
-            .or_else(|| doubt.map(str::to_owned))
+            .or_else(|| demotion_reason.map(str::to_owned))
             .or_else(|| (!self.is_warmed_up).then(warming_up));
         let awaits_order = reason.is_none() && !was_ready && !inputs.in_order;
         let order = "it is checking that its IPVS hash scheduler agrees with the other directors";

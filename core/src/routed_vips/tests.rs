@@ -30,7 +30,7 @@ const fn healthy_inputs(table: &GroupTable) -> Inputs<'_> {
         included: true,
         unserved: Unserved::Announce,
         warm_up: Duration::ZERO,
-        doubt: None,
+        demotion_reason: None,
         cut_off: None,
         pool_failed: false,
         pending: None,
@@ -44,7 +44,7 @@ const fn healthy_inputs(table: &GroupTable) -> Inputs<'_> {
 #[test]
 fn order_rank_resets_on_lost_ipvs_table_but_not_on_lost_quorum() {
     let (table, empty) = (healthy_table(), GroupTable::default());
-    let no_leader = Inputs { doubt: Some("no leader"), ..healthy_inputs(&table) };
+    let no_leader = Inputs { demotion_reason: Some("no leader"), ..healthy_inputs(&table) };
     let mut announcer = Announcer::default();
     for (inputs, rank) in [
         (no_leader, OrderRank::NeverReady),
@@ -78,7 +78,7 @@ fn inputs_decide_whether_route_is_ready_spare_or_withdrawn() {
     // The expected announcement for a director that has just booted, and for one that was ready before a restart.
     for (inputs, fresh, resumed) in [
         (healthy, Ready, Ready),
-        (Inputs { doubt: Some("no leader"), ..healthy }, Spare, Spare),
+        (Inputs { demotion_reason: Some("no leader"), ..healthy }, Spare, Spare),
         (Inputs { pending: Some("starting"), ..healthy }, Spare, Ready),
         (Inputs { in_order: false, ..healthy }, Spare, Ready),
         (Inputs { warm_up: Duration::from_secs(30), ..healthy }, Spare, Ready),
@@ -115,7 +115,7 @@ fn isolated_director_stays_withdrawn_after_quorum_loss() {
         (GroupTable { served: BTreeSet::new(), ..healthy_table() }, healthy_table());
     let failed = Inputs { pool_failed: true, ..healthy_inputs(&unserved) };
     let cut_off = Inputs { cut_off: Some("no route"), ..failed };
-    let no_quorum = Inputs { doubt: Some("no leader"), relieved: false, ..failed };
+    let no_quorum = Inputs { demotion_reason: Some("no leader"), relieved: false, ..failed };
     let mut announcer = Announcer::resumed();
     for (inputs, expected) in [
         (Inputs { relieved: false, ..cut_off }, Spare),

@@ -216,7 +216,7 @@ fn new_leader_republishes_all_entries_and_deletes_stale_ones() {
 
 #[test]
 fn published_health_is_unchanged_when_data_path_has_a_fault() {
-    let fault = crate::health::data_path::Fault { clients_fail: true, ..Default::default() };
+    let fault = crate::verdict::data_path::Fault { clients_fail: true, ..Default::default() };
     let failing = Facts { paths: [("web".into(), fault)].into(), ..Facts::held(true) };
     let published = |facts: &Facts| {
         format_entries(&desired_entries(

@@ -2,7 +2,7 @@
 
 use super::State;
 use crate::command::AdaptiveStep;
-use crate::fleet::membership::is_redundant;
+use crate::membership::is_redundant;
 use crate::model::{Document, Member, NoQuorum};
 use crate::vrrp::no_quorum_fallback::Policy;
 

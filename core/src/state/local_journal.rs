@@ -16,8 +16,8 @@ use crate::command::{
     Command, Discovered, DynamicWeight, HealthChange, LocalChange, Merge, SourceStatus,
 };
 use crate::events::{Event, Fact};
-use crate::health::probes::routed_pools;
 use crate::model::PoolSource;
+use crate::probes::routed_pools;
 
 /// Maximum number of commands before a journal is compacted to its net effect, which loses individual events.
 const MAX_COMMANDS: usize = 512;

@@ -15,7 +15,7 @@ use super::route_reports::Routes;
 use crate::command::{
     Discovered, Drain, DynamicWeight, HealthChange, Override, Place, Readiness, SlowStartStep,
 };
-use crate::fleet::fleet_id::FleetId;
+use crate::fleet_id::FleetId;
 use crate::model::{Member, NodeId};
 use crate::pki::ca_rotation::Authorities;
 use crate::pki::join_tokens::JoinTokens;

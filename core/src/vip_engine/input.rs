@@ -11,8 +11,8 @@ use crate::lease;
 use crate::model::{NodeId, SetName, Vip};
 use crate::packet::arp::Mac;
 use crate::time::Mono;
+use crate::vip_engine::hand_back_requests::HandBacks;
 use crate::vrrp::DecodeError;
-use crate::vrrp::hand_back_requests::HandBacks;
 use crate::vrrp::no_quorum_fallback::Policy;
 use crate::vrrp::packet::Received;
 

@@ -2,7 +2,7 @@
 //! them, and `lvsctl plan` predicts from them.
 
 use crate::model::Vip;
-use crate::vrrp::hand_back_requests::yields_to_foreign_router;
+use crate::vip_engine::hand_back_requests::yields_to_foreign_router;
 
 /// Why a holder stops answering for a changed group, although it keeps the group's failover set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use super::route_progress::RouteProgress;
 use crate::failover::{Penalty, Posture};
 use crate::model::{NodeId, SetName, Vip};
 use crate::packet::arp::Mac;
-use crate::vrrp::hand_back_requests::HandBacks;
+use crate::vip_engine::hand_back_requests::HandBacks;
 use crate::vrrp::no_quorum_fallback::{
     FallbackConfig, Policy, TakeoverPolicy, priority, quorum_timeout,
 };

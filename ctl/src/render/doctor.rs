@@ -33,7 +33,7 @@ fn summary_line(reports: &[ExamineResponse]) -> String {
     };
     let count_findings = |severity: Severity| {
         let findings = reports.iter().flat_map(|report| &report.findings);
-        findings.filter(|count_findings| count_findings.severity == severity.name()).count()
+        findings.filter(|finding| finding.severity == severity.name()).count()
     };
     let counts = [
         (count_findings(Severity::Fault), "fault"),

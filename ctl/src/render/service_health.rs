@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use lvsmesh_core::health::service_health::Level;
+use lvsmesh_core::verdict::service_health::Level;
 use lvsmesh_proto::v1::ServiceStatus;
 
 #[derive(Debug)]

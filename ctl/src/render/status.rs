@@ -4,8 +4,8 @@ mod warning_list;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::model::SetName;
+use lvsmesh_core::verdict::service_health::Level;
 use lvsmesh_proto::v1::{
     DrainStatus, NodeStatus, OverrideStatus, RealServerStatus, ServiceStatus, SorryStatus,
     StatusResponse, VipStatus,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::fleet::membership::MAX_VOTING_DIRECTORS;
+use lvsmesh_core::membership::MAX_VOTING_DIRECTORS;
 use lvsmesh_core::model::{Attach, Document, Pool, PoolSource, SetName};
 
 pub(super) fn document_remarks(document: &Document) -> Vec<String> {

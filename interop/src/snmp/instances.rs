@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::model::{Failback, Vip, VrrpVersion};
+use lvsmesh_core::verdict::service_health::Level;
 use lvsmesh_proto::internal::status::{DirectorState, TrackResult};
 use lvsmesh_proto::v1;
 

@@ -16,7 +16,7 @@ use nix::net::if_::if_indextoname;
 
 use super::{exchange, interfaces_of};
 use crate::PROTOCOL_MARK;
-use crate::routing::ROUTE_PROTOCOL;
+use crate::ROUTE_PROTOCOL;
 
 /// Reads all IPv6 routes and addresses, so call it only when forwarding is about to be enabled.
 pub(crate) fn read() -> io::Result<Ipv6Uplinks> {

@@ -8,7 +8,7 @@ use std::io::{self, Read as _};
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::health::data_path::Reply;
+use lvsmesh_core::verdict::data_path::Reply;
 use nix::errno::Errno;
 use smoltcp::phy::ChecksumCapabilities;
 use smoltcp::wire::{IpProtocol, IpRepr, Ipv4Packet, Ipv6Packet, TcpPacket, TcpSeqNumber};

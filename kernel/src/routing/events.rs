@@ -6,8 +6,8 @@ use libc::NETLINK_ROUTE;
 use netlink_sys::{AsyncSocket as _, AsyncSocketExt as _, SocketAddr, TokioSocket};
 use socket2::{SockFilter, SockRef};
 
-use super::ROUTE_PROTOCOL;
 use crate::PROTOCOL_MARK;
+use crate::ROUTE_PROTOCOL;
 use crate::error::{Errno, KernelError};
 use crate::raw::{ACCEPT, IGNORE, JUMP_IF_EQUAL, LOAD_BYTE};
 

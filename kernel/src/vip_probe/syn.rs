@@ -4,9 +4,9 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use lvsmesh_core::health::data_path::Reply;
-use lvsmesh_core::health::probes::ForwardingPath;
 use lvsmesh_core::model::Forwarding;
+use lvsmesh_core::probes::ForwardingPath;
+use lvsmesh_core::verdict::data_path::Reply;
 use tokio::time::timeout;
 
 use super::{ProbeChannel, ProbeChannels, source_address_for};

@@ -1,9 +1,9 @@
 //! Conversions for a director's health check results and fitness.
 
 use lvsmesh_core::failover::director_ranking::{Fitness, GroupFitness, Programs, Score};
-use lvsmesh_core::health::probes::{Differing, HealthView};
 use lvsmesh_core::model::ByGroup;
 use lvsmesh_core::node_fault::NodeFault;
+use lvsmesh_core::probes::{Differing, HealthView};
 
 use super::saturating_u32;
 use crate::internal::v1 as internal;

@@ -2,7 +2,7 @@
 
 use lvsmesh_core::command::{AuditRecord, RevisionSummary};
 use lvsmesh_core::document::Fault;
-use lvsmesh_core::health::service_health::Reason;
+use lvsmesh_core::verdict::service_health::Reason;
 
 use crate::v1;
 

@@ -3,9 +3,9 @@
 //! Accessors return `None` for an empty field, and for a value that only a newer version knows.
 
 use lvsmesh_core::events::Kind;
-use lvsmesh_core::health::service_health::Level;
 use lvsmesh_core::model::keyword_enum;
 use lvsmesh_core::routed_vips::Bfd;
+use lvsmesh_core::verdict::service_health::Level;
 
 use crate::v1;
 

@@ -484,7 +484,7 @@ impl Site {
             let real_server = if self.variant.real_ipv6 { v6(last_octet) } else { v4(last_octet) };
             let name = with_kernel(self.node(1), async |_| {
                 let passages = ProbeChannels::default();
-                let path = lvsmesh_core::health::probes::ForwardingPath { vip, forwarding };
+                let path = lvsmesh_core::probes::ForwardingPath { vip, forwarding };
                 let passage = passages.open(path, real_server).await.expect("it is a way");
                 let passage = passage.expect("the director is no real server");
                 let to = SocketAddr::new(vip, SERVICE_PORT);

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process::Command;
 use std::time::Duration;
 
-use lvsmesh_core::health::data_path::Reply;
+use lvsmesh_core::verdict::data_path::Reply;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::ipvs::Connections;
 use lvsmesh_kernel::neighbour::Neighbour;

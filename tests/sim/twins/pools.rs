@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Command, Readiness};
-use lvsmesh_core::health::probes::{Hint, HintedProbe, Suspects};
-use lvsmesh_core::health::probes::{ProbeScheduler, Query};
 use lvsmesh_core::kernel_target::desired_service_table;
 use lvsmesh_core::model::{
     Check, CheckKind, Document, Fleet, NodeId, Pool, RealServer, Role, Scheduler, Service, Vip,
 };
+use lvsmesh_core::probes::{Hint, HintedProbe, Suspects};
+use lvsmesh_core::probes::{ProbeScheduler, Query};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
 

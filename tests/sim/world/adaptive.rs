@@ -6,10 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::command::{AuditRecord, Candidate, Command};
+use lvsmesh_core::failover::adaptive_quorum;
 use lvsmesh_core::failover::policy;
-use lvsmesh_core::fleet::{adaptive_quorum, membership, vote_swap};
+use lvsmesh_core::fleet::vote_swap;
 use lvsmesh_core::kernel_target::election_rank;
 use lvsmesh_core::lease::Profile;
+use lvsmesh_core::membership;
 use lvsmesh_core::model::{NodeId, Role};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vip_engine::Input;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use lvsmesh_agent::raft::node::{NodeEffect, NodeInput};
 use lvsmesh_core::command::{Command, HealthChange};
-use lvsmesh_core::fleet::membership::UnavailableMembers;
 use lvsmesh_core::kernel_target;
+use lvsmesh_core::membership::UnavailableMembers;
 use lvsmesh_core::model::SetName;
 use lvsmesh_core::state::{Journal, State};
 use lvsmesh_proto::convert;

@@ -196,7 +196,7 @@ impl World {
                     now >= failover.peer_reached_at[node_index(*id)] + BLOCKED_PORT_DETECTION_TIME
                 })
                 .collect(),
-            unheard: failover.reports.unheard(id, &voters),
+            silent_voters: failover.reports.silent_voters(id, &voters),
             on_spares: spares.into_keys().collect(),
             fitness,
             commit,

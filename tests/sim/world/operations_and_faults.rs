@@ -2,8 +2,8 @@
 
 use lvsmesh_agent::raft::node::NodeInput;
 use lvsmesh_agent::raft::storage::Fault as DiskFault;
-use lvsmesh_core::fleet::membership::{self, Change, UnavailableMembers};
 use lvsmesh_core::lease::Input;
+use lvsmesh_core::membership::{self, Change, UnavailableMembers};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_proto::convert;
 

@@ -13,9 +13,9 @@ use lvsmesh_core::command::Command;
 use lvsmesh_core::events::Fact;
 use lvsmesh_core::failover::director_ranking::Programs;
 use lvsmesh_core::failover::{ClaimProgress, ClaimReport, MoveStep};
-use lvsmesh_core::health::service_health::{Facts, Level, OwnClaims};
 use lvsmesh_core::model::{Attach, NodeId, SetName};
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::service_health::{Facts, Level, OwnClaims};
 use lvsmesh_core::vip_engine::{Group, GroupId};
 
 use super::groups::possible_addresses;

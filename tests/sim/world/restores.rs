@@ -6,9 +6,9 @@
 use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::raft::node::NodeInput;
 use lvsmesh_agent::raft::storage::{Disk, MemoryStore};
-use lvsmesh_core::fleet::membership::{self, UnavailableMembers};
 use lvsmesh_core::fleet::sole_voter::{LogPosition, Objection};
 use lvsmesh_core::lease::{Input, Profile};
+use lvsmesh_core::membership::{self, UnavailableMembers};
 use raft::Storage as _;
 
 use super::second_path::SecondPath;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use http::{HeaderMap, Request, Response, StatusCode};
-use lvsmesh_core::fleet::peer_identity::{Claim, FleetView, Identified, Mismatch};
+use lvsmesh_core::fleet::peer_identity::{Claim, Identified, KnownMembers, Mismatch};
 use lvsmesh_core::model::{self, NodeId};
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;
@@ -194,7 +194,7 @@ struct RequestCredentials<'a> {
 
 impl RequestCredentials<'_> {
     /// Identifies the caller if it acts as an agent, and checks its role.
-    fn identify_agent(&mut self, rpc: Rpc, view: &FleetView) -> Result<(), CallError> {
+    fn identify_agent(&mut self, rpc: Rpc, view: &KnownMembers) -> Result<(), CallError> {
         if let Some(expected) = self.addressed_node.filter(|callee| *callee != view.own) {
             return Err(Mismatch::OtherNode { expected, found: view.own }.into());
         }
@@ -233,7 +233,7 @@ impl Authorization {
     fn authorize(
         &self,
         call: &mut RequestCredentials<'_>,
-        view: &FleetView,
+        view: &KnownMembers,
     ) -> Result<(Caller, Grant, Rpc), CallError> {
         let (path, certificate) = (call.path, call.certificate);
         let rpc = RPCS
@@ -258,7 +258,7 @@ impl Authorization {
             None if rpc.access == Anybody => return Ok((Caller::Stranger, viewer_grant, rpc)),
             None => return Err(CallError::NoCertificate),
         };
-        let peer = Peer::from_der(certificate).map_err(CallError::Nobody)?;
+        let peer = Peer::from_der(certificate).map_err(CallError::NoIdentity)?;
         if peer.fleet != *fleet {
             return Err(CallError::OtherFleet { fleet: fleet.clone(), peer });
         }
@@ -325,7 +325,7 @@ fn authorize_node(
     rpc: Rpc,
     call: &mut RequestCredentials<'_>,
     peer: &Peer,
-    view: &FleetView,
+    view: &KnownMembers,
 ) -> Result<Grant, CallError> {
     call.identify_agent(rpc, view)?;
     let (state, forwarded_for) = (&view.state, call.forwarded_for.take());
@@ -441,7 +441,7 @@ where
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        let view = self.authenticator.fleet_view();
+        let view = self.authenticator.known_members();
         let (decision, claim, sender) = {
             let certificates = request
                 .extensions()

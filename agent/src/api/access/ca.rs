@@ -52,7 +52,7 @@ pub(crate) async fn rotate_ca(
     request: Request<v1::RotateAuthorityRequest>,
 ) -> Result<v1::RotateAuthorityResponse, CallError> {
     if pki.keys.is_none() {
-        return Err(CallError::NotItsOwn);
+        return Err(CallError::NoBuiltInCa);
     }
     // Safe to retry, because a repeated request finds the rotation in progress.
     let context = CallContext::for_idempotent_call(&request);

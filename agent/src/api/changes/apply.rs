@@ -361,7 +361,7 @@ fn change_warnings(state: &State, document: &Document) -> Vec<String> {
     warnings.extend(lost_standby_warnings(state, document));
     let (all_directors, voting) = all_and_voting_directors(state);
     warnings.extend(failover_set_warnings(document, declared, &all_directors, &voting));
-    let voters = lvsmesh_core::fleet::membership::voters(state.members());
+    let voters = lvsmesh_core::membership::voters(state.members());
     let no_quorum = state.no_quorum_with(document);
     warnings.extend(document::advice_on_voters(document, no_quorum, voters.len(), voting.len()));
     warnings
@@ -370,7 +370,7 @@ fn change_warnings(state: &State, document: &Document) -> Vec<String> {
 /// Returns all directors, and those that vote. Uses the planned voters, because a node that has just joined does not
 /// vote yet.
 fn all_and_voting_directors(state: &State) -> (Vec<&Member>, Vec<&Member>) {
-    let voters = lvsmesh_core::fleet::membership::voters(state.members());
+    let voters = lvsmesh_core::membership::voters(state.members());
     let all: Vec<&Member> = state.members().filter(|it| it.is_director()).collect();
     let voting = all.iter().copied().filter(|it| voters.contains(&it.id)).collect();
     (all, voting)

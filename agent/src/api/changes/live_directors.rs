@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::change::preview::LiveDirectors;
-use lvsmesh_core::health::service_health::{Facts, Reason};
 use lvsmesh_core::model::{Member, NodeId, SetName, Vip};
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::service_health::{Facts, Reason};
 
 use crate::fleet::reports::node_status::{
     NodeResponses, reported_set_holder, successful_responses,

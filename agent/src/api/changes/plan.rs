@@ -11,7 +11,7 @@ use lvsmesh_core::change::preview::{
 };
 use lvsmesh_core::command::{Apply, Command};
 use lvsmesh_core::document::feature_level::highest_need;
-use lvsmesh_core::fleet::adaptive_quorum::weakened_policy;
+use lvsmesh_core::failover::adaptive_quorum::weakened_policy;
 use lvsmesh_core::model::{Document, Member};
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;

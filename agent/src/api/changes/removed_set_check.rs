@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use lvsmesh_core::document::Fault;
-use lvsmesh_core::fleet::membership;
+use lvsmesh_core::membership;
 use lvsmesh_core::model::{Document, Member, NodeId, Vip};
 use lvsmesh_core::state::State;
 

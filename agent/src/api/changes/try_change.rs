@@ -14,7 +14,7 @@ use lvsmesh_core::kernel_target::Interfaces;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;
-use lvsmesh_core::vrrp::address_prober::AddressUse;
+use lvsmesh_core::vip_engine::address_prober::AddressUse;
 use lvsmesh_proto::convert::{decode_entry, encode_entry};
 use lvsmesh_proto::internal::v1::tried_address::User;
 use lvsmesh_proto::internal::v1::{

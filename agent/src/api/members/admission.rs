@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use lvsmesh_core::command::{Candidate, Command, Outcome};
-use lvsmesh_core::fleet::membership::{JoinMode, may_replace};
+use lvsmesh_core::membership::{JoinMode, may_replace};
 use lvsmesh_core::model::{Member, NodeId, Role};
 use lvsmesh_core::pki::join_tokens::Token;
 use lvsmesh_core::state::State;

@@ -9,11 +9,11 @@ use std::net::SocketAddr;
 
 use futures_util::future::join_all;
 use lvsmesh_core::document::reading::nearest;
-use lvsmesh_core::health::service_health::Reason;
 use lvsmesh_core::kernel_diff::{ServiceKey, Table};
 use lvsmesh_core::kernel_target::{self, PoolExplanation, WeightExplanation};
 use lvsmesh_core::model::Member;
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::service_health::Reason;
 use lvsmesh_proto::v1;
 use tonic::Request;
 

@@ -100,7 +100,7 @@ impl PeerService {
             let reason = format!("wrong node ID {}: this is node {}", batch.to, identity.id);
             return Err(CallError::Field { field: "to", reason });
         }
-        let (from, view) = (NodeId(batch.from), fleet.authenticator().fleet_view());
+        let (from, view) = (NodeId(batch.from), fleet.authenticator().known_members());
         let claim = Claim { node: Some(from), epoch: Some(batch.epoch), ..claim.clone() };
         match fleet.check_peer_membership(&view, clone_detector, &claim, batch.incarnation).await? {
             Judgement::Member => {}
@@ -241,7 +241,7 @@ implement_service!(
             check_fleet_name(&fleet, &self.handles.fleet.identity.fleet)?;
             let claim = Claim { node: Some(NodeId(id)), epoch: Some(epoch), ..claim };
             let Handles { fleet, clone_detector, .. } = &self.handles;
-            let view = fleet.authenticator().fleet_view();
+            let view = fleet.authenticator().known_members();
             let judgement =
                 fleet.check_peer_membership(&view, clone_detector, &claim, incarnation).await?;
             let (verdict, reason) = match judgement {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lvsmesh_core::failover::{FleetView, MoveStep};
-use lvsmesh_core::fleet::membership::missing_vote_reason;
+use lvsmesh_core::membership::missing_vote_reason;
 use lvsmesh_core::model::{Member, NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vip_engine::MoveError;
@@ -222,7 +222,7 @@ fn no_target_error(state: &State, view: &FleetView, holder: NodeId) -> CallError
     } else {
         reasons.join("; ")
     };
-    CallError::NobodyFit { reason }
+    CallError::NoEligibleDirector { reason }
 }
 
 /// Has the leader record a finished move. Without a working log, the move has no audit entry.

@@ -59,7 +59,7 @@ impl LinkTester {
         };
         (self.completed_rounds >= FAILURE_THRESHOLD).then(|| Links {
             uncalled: broken(|it| it.failed_grpc_pings),
-            unheard: broken(|it| it.missed_udp_probes),
+            silent_voters: broken(|it| it.missed_udp_probes),
         })
     }
 }

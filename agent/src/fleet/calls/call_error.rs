@@ -32,7 +32,7 @@ pub enum CallError {
     NoCertificate,
     /// The client certificate contains no valid identity.
     #[error("the client certificate has no valid SPIFFE URI")]
-    Nobody(#[source] PeerError),
+    NoIdentity(#[source] PeerError),
     /// The caller belongs to another fleet.
     #[error("{peer} belongs to fleet `{}`, but this agent belongs to fleet `{fleet}`", peer.fleet)]
     OtherFleet {
@@ -92,7 +92,7 @@ pub enum CallError {
     NoAuthority,
     /// CA rotation is unavailable because the fleet does not use the built-in CA.
     #[error("this fleet does not use the built-in CA, so lvsmesh cannot rotate its CA")]
-    NotItsOwn,
+    NoBuiltInCa,
     #[error("this node does not have lease key {id}")]
     NoLeaseKey { id: u32 },
     /// Operator certificates cannot be issued because the fleet does not use the built-in CA.
@@ -225,7 +225,7 @@ pub enum CallError {
     },
     /// No other director is eligible to hold the VIPs.
     #[error("no other director can hold the VIPs: {reason}")]
-    NobodyFit {
+    NoEligibleDirector {
         /// Why each director is ineligible.
         reason: String,
     },
@@ -312,7 +312,7 @@ impl CallError {
     pub(super) fn code(&self) -> Code {
         match self {
             Self::NoSuchCall { .. } => Code::Unimplemented,
-            Self::NoCertificate | Self::Nobody(_) => Code::Unauthenticated,
+            Self::NoCertificate | Self::NoIdentity(_) => Code::Unauthenticated,
             Self::OtherFleet { .. }
             | Self::Denied { .. }
             | Self::Stranger { .. }
@@ -359,13 +359,13 @@ impl CallError {
             | Self::TooNew { .. }
             | Self::Outdated { .. }
             | Self::OlderClient { .. }
-            | Self::NobodyFit { .. }
+            | Self::NoEligibleDirector { .. }
             | Self::NoSetHolder { .. }
             | Self::NoIpvs { .. }
             | Self::NoPage { .. }
             | Self::NoMember(_)
             | Self::NoAuthority
-            | Self::NotItsOwn
+            | Self::NoBuiltInCa
             | Self::NoLeaseKey { .. }
             | Self::NoOperators
             | Self::NoAuthorityKey
@@ -392,7 +392,7 @@ impl CallError {
  "`lvsctl drain --director` moves traffic off a director, and `lvsctl vip take` ends a trial".to_owned(),
  ),
             Self::NoCertificate => Some("use a client certificate signed by the fleet's CA".to_owned()),
-            Self::Nobody(_) => Some("issue the client certificate with the URI spiffe://FLEET/operator/NAME; for more than reading, add a role URI such as lvsmesh:role/admin".to_owned()),
+            Self::NoIdentity(_) => Some("issue the client certificate with the URI spiffe://FLEET/operator/NAME; for more than reading, add a role URI such as lvsmesh:role/admin".to_owned()),
             Self::Document { .. } => Some("fix the document; nothing was changed".to_owned()),
             Self::TooManyWatches { .. } => Some("close unused watches, or connect to another agent".to_owned()),
             Self::Rejected(Rejection::Stale { .. }) => Some(
@@ -428,7 +428,7 @@ impl CallError {
             Self::UnknownToken { .. } => Some(
                 "`lvsctl token list` lists the join tokens; a token is deleted a week after it expires".to_owned(),
             ),
-            Self::NotMoved { .. } | Self::Unfit { .. } | Self::NobodyFit { .. } => {
+            Self::NotMoved { .. } | Self::Unfit { .. } | Self::NoEligibleDirector { .. } => {
                 Some("`lvsctl status` shows the warnings of each node".to_owned())
             }
             Self::NoSetHolder { .. } | Self::SetMoveUnconfirmed { .. } => {
@@ -463,7 +463,7 @@ impl CallError {
             Self::NoAuthority => Some(
                 "join with a certificate signed by the fleet's CA: set [tls] in agent.toml".to_owned(),
             ),
-            Self::NotItsOwn => Some(
+            Self::NoBuiltInCa => Some(
                 "add the new CA to each node's tls.ca, replace the certificates, then remove the old CA; `lvsctl ca status` shows the progress".to_owned(),
             ),
             Self::NoPage { .. } => Some(
@@ -550,7 +550,7 @@ impl CallError {
             | Self::NotDirector { .. }
             | Self::Expired { .. }
             | Self::NoAuthority
-            | Self::NotItsOwn
+            | Self::NoBuiltInCa
             | Self::NoLeaseKey { .. }
             | Self::NoOperators
             | Self::Withdrawn { .. }
@@ -562,7 +562,7 @@ impl CallError {
             | Self::AddressTaken { .. }
             | Self::ReplacementRefused { .. }
             | Self::NoCertificate
-            | Self::Nobody(_)
+            | Self::NoIdentity(_)
             | Self::OtherFleet { .. }
             | Self::Denied { .. }
             | Self::Stranger { .. }
@@ -591,7 +591,7 @@ impl CallError {
             | Self::TooNew { .. }
             | Self::Outdated { .. }
             | Self::OlderClient { .. }
-            | Self::NobodyFit { .. }
+            | Self::NoEligibleDirector { .. }
             | Self::NotMoved { .. }
             | Self::NoSetHolder { .. }
             | Self::SetMoveUnconfirmed { .. }

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use lvsmesh_core::fleet::peer_identity::{Claim, FleetView, Identified, Mismatch};
+use lvsmesh_core::fleet::peer_identity::{Claim, Identified, KnownMembers, Mismatch};
 use lvsmesh_core::model::{Member, NodeId};
 use tonic::Request;
 
@@ -27,7 +27,7 @@ impl FleetHandle {
     /// node's registered address to detect a clone.
     pub(crate) async fn check_peer_membership(
         &self,
-        view: &FleetView,
+        view: &KnownMembers,
         clones: &CloneDetector,
         claim: &Claim,
         incarnation: u64,

@@ -6,16 +6,16 @@ use std::time::Instant;
 
 use lvsmesh_core::events::Outages;
 use lvsmesh_core::failover::{FleetView, Hold, NodeView};
-use lvsmesh_core::health::data_path::Fault;
-use lvsmesh_core::health::probes::RoutedResults;
-use lvsmesh_core::health::service_health::{Facts, OwnClaims};
 use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::node_fault;
 use lvsmesh_core::node_fault::NodeFault;
+use lvsmesh_core::probes::RoutedResults;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vrrp::trial_observer::Observation;
+use lvsmesh_core::verdict::data_path::Fault;
+use lvsmesh_core::verdict::service_health::{Facts, OwnClaims};
+use lvsmesh_core::vip_engine::trial_observer::Observation;
 use lvsmesh_proto::internal::v1 as internal;
 use tokio::sync::watch;
 
@@ -285,7 +285,7 @@ mod tests {
     use lvsmesh_core::command::Command;
     use lvsmesh_core::events::Fact;
     use lvsmesh_core::failover::SetReport;
-    use lvsmesh_core::health::service_health::Reason;
+    use lvsmesh_core::verdict::service_health::Reason;
 
     use super::*;
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, document_with_named_set};

@@ -77,7 +77,7 @@ impl<'a> FailureImpact<'a> {
                     ),
                 });
             }
-            for from in node.unheard.iter().filter_map(member) {
+            for from in node.silent_voters.iter().filter_map(member) {
                 links.push(BrokenLink {
                     nodes: [from.name.clone(), reporter.name.clone()],
                     port: format!("UDP {}", reporter.lease.port()),

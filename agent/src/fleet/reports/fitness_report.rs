@@ -9,10 +9,10 @@ mod tests;
 use lvsmesh_core::failover::SenderId;
 use lvsmesh_core::failover::director_ranking::{Fitness, GroupFitness, Programs};
 use lvsmesh_core::failover::{Hold, NodeView};
-use lvsmesh_core::health::probes::HealthView;
 use lvsmesh_core::lease::wire::fleet_hash;
 use lvsmesh_core::model::{Document, NodeId};
 use lvsmesh_core::node_fault::NodeFault;
+use lvsmesh_core::probes::HealthView;
 use lvsmesh_core::script_output::without_script_output;
 use lvsmesh_proto::internal::v1::{FitnessReport, Links, Opinion, Senders};
 
@@ -87,8 +87,8 @@ pub(crate) fn encode(
     compact_fitness.log = log.as_ref().map(|_| String::new());
     compact_fitness.score.lowered =
         score.lowered.as_ref().map(truncate_reason).map(NodeFault::unclassified);
-    let [uncalled, unheard] =
-        [&node.unreachable, &node.unheard].map(|ids| ids.iter().map(|id| id.0).collect());
+    let [uncalled, silent_voters] =
+        [&node.unreachable, &node.silent_voters].map(|ids| ids.iter().map(|id| id.0).collect());
     let sets = node.sets.iter().map(|(set, report)| named_sets::encode(set, report, &node.fitness));
     let senders = node.senders.as_ref().filter(|it| it.len() <= MAX_SENDERS);
     FitnessReport {
@@ -102,7 +102,7 @@ pub(crate) fn encode(
         lowered: node.lowered,
         yielding: node.yielding,
         commit: node.commit,
-        links: Some(Links { uncalled, unheard }),
+        links: Some(Links { uncalled, silent_voters }),
         fitness: Some(compact_fitness.into()),
         failure: programs.failure().map(truncate_reason),
         opinion: Some(without_reasons(real_servers)),
@@ -132,7 +132,7 @@ pub(crate) fn decode(report: &FitnessReport, document: &Document, own: &Fitness)
         commit: report.commit,
         revision: report.revision,
         unreachable: node_ids(&links.uncalled),
-        unheard: node_ids(&links.unheard),
+        silent_voters: node_ids(&links.silent_voters),
         senders: report
             .senders
             .as_ref()

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lvsmesh_core::failover::FleetView;
-use lvsmesh_core::fleet::membership;
-use lvsmesh_core::health::data_path::Fault;
-use lvsmesh_core::health::service_health::{Announced, Facts, Holder, Holding, silent_groups};
+use lvsmesh_core::membership;
 use lvsmesh_core::model::{NodeId, Vip};
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::data_path::Fault;
+use lvsmesh_core::verdict::service_health::{Announced, Facts, Holder, Holding, silent_groups};
 use lvsmesh_proto::internal::v1::PathFault;
 
 use super::fleet_view;

@@ -40,7 +40,7 @@ pub(crate) fn node_view(report: &MemberReport) -> NodeView {
         yielding: default_set.is_some_and(|set| set.is_partial),
         commit: report.commit,
         unreachable: node_ids(&links.uncalled),
-        unheard: node_ids(&links.unheard),
+        silent_voters: node_ids(&links.silent_voters),
         groups: report.groups.iter().map(|(name, group)| (name, group.view)).collect(),
         obstacle: module.or_else(|| report.lagging.then(lagging_log)),
         is_waiting_to_vote: report.is_waiting_to_vote,
@@ -98,7 +98,7 @@ pub(crate) fn set_view(
     let node = |(id, response): (NodeId, &MemberReport)| {
         let mut node = node_view(response);
         node.unreachable.retain(has_tested_links);
-        node.unheard.retain(has_tested_links);
+        node.silent_voters.retain(has_tested_links);
         // The holder sends adverts only for the groups that it has claimed.
         for (name, group) in node.groups.iter_mut() {
             group.awaits_first_advert &= holder.is_some_and(|it| it.groups[name].is_claimed);

@@ -13,10 +13,10 @@ use std::net::IpAddr;
 
 use lvsmesh_core::failover::director_ranking::{Fitness, GroupFitness, log_fault};
 use lvsmesh_core::failover::{GroupView, SetReport};
-use lvsmesh_core::health::probes::HealthView;
 use lvsmesh_core::model::{ByGroup, SetName, Vip};
 use lvsmesh_core::node_fault;
 use lvsmesh_core::node_fault::{NodeFault, sentences};
+use lvsmesh_core::probes::HealthView;
 use lvsmesh_proto::internal::v1 as wire;
 use lvsmesh_proto::v1;
 

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::events::Fact;
-use lvsmesh_core::health::service_health::Reason;
 use lvsmesh_core::model::{AllowedDirectors, Vip};
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::service_health::Reason;
 use lvsmesh_proto::v1;
 
 use super::node_status::{NodeResponses, successful_responses};

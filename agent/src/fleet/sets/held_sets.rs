@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::document;
-use lvsmesh_core::fleet::membership;
 use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_core::kernel_target::service_keys;
+use lvsmesh_core::membership;
 use lvsmesh_core::model::{Document, Member, NodeId, SetName, Vip};
 use lvsmesh_core::state::State;
 

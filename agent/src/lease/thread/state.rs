@@ -10,8 +10,8 @@ use lvsmesh_core::lease::HeartbeatLoss;
 use lvsmesh_core::lease::{LeaseConfig, Timing};
 use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::time::{Mono, nanos};
+use lvsmesh_core::vip_engine::hand_back_requests::HandBacks;
 use lvsmesh_core::vip_engine::{Engine, GroupEffect, GroupId, LocalAddresses, PreviousRun};
-use lvsmesh_core::vrrp::hand_back_requests::HandBacks;
 use lvsmesh_kernel::bind_with_priority;
 use tokio::sync::watch;
 
@@ -65,7 +65,7 @@ pub(super) struct LeaseThread {
     pub(super) socket_opener: SocketOpener,
     pub(super) interface_poller: InterfacePoller,
     pub(super) kernel: KernelHandles,
-    pub(super) fleet: FleetView,
+    pub(super) fleet: FleetFacts,
     pub(super) named_sets: NamedSets,
     pub(super) previous_run: PreviousRun,
     pub(super) outputs: Outputs,
@@ -95,9 +95,9 @@ pub(super) struct KernelHandles {
     pub(super) guard: Option<Guard>,
 }
 
-/// The lease thread's view of the fleet, as reported by the rest of the agent.
+/// What the rest of the agent has told the lease thread about the fleet.
 #[derive(Default)]
-pub(super) struct FleetView {
+pub(super) struct FleetFacts {
     pub(super) voters: BTreeSet<NodeId>,
     /// The IP addresses of each other director.
     pub(super) director_addresses: Vec<BTreeSet<IpAddr>>,
@@ -201,7 +201,7 @@ impl LeaseThread {
             socket_opener: SocketOpener::new(config.inputs.clone()),
             interface_poller: InterfacePoller::start(config.inputs.clone())
                 .map_err(system_error("thread"))?,
-            fleet: FleetView::default(),
+            fleet: FleetFacts::default(),
             named_sets: NamedSets::default(),
             previous_run: PreviousRun::new(
                 clock.now(),

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::node_fault;
+use lvsmesh_core::vip_engine::hand_back_requests::HandBacks;
 use lvsmesh_core::vip_engine::{
     Cleanup, Group, GroupId, Input, LocalAddresses, fenced_ipv6_lifetime,
 };
-use lvsmesh_core::vrrp::hand_back_requests::HandBacks;
 use lvsmesh_kernel::host_addresses;
 use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 

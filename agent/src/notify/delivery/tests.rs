@@ -203,7 +203,7 @@ async fn url_file_is_reread_for_each_post_and_url_is_omitted_from_errors() {
     fleet.apply_command(Command::Observed(vec![Fact::Silent(LVS_2)]));
     let message = Message::from_event_range(
         &fleet.state,
-        &lvsmesh_core::health::service_health::Facts::held(true),
+        &lvsmesh_core::verdict::service_health::Facts::held(true),
         0,
         1,
         &BTreeSet::new(),

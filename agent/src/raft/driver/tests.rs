@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use lvsmesh_core::command::{Candidate, Command, Outcome, Rejection};
-use lvsmesh_core::fleet::membership::Change;
 use lvsmesh_core::lease::GateRequest;
+use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::Role;
 use lvsmesh_core::pki::join_tokens::JoinTokens;
 use prost::Message as _;

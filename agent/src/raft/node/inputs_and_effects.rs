@@ -1,7 +1,7 @@
 //! Inputs and effects of a [`Node`](super::Node).
 
-use lvsmesh_core::fleet::membership::Change;
 use lvsmesh_core::lease::GateRequest;
+use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::NodeId;
 use raft::eraftpb::Message;
 

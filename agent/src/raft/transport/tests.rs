@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::command::{Candidate, Command};
-use lvsmesh_core::fleet::membership::Change;
 use lvsmesh_core::lease::Input;
+use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::{Member, Role};
 use lvsmesh_proto::internal::v1 as wire;
 use lvsmesh_proto::internal::v1::peer_server::{Peer, PeerServer};

@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 
 use lvsmesh_core::packet::arp::DisplayMac;
-use lvsmesh_core::vrrp::trial_observer::Server;
+use lvsmesh_core::vip_engine::trial_observer::Server;
 
 use super::{LocalNode, Snapshot};
 use crate::fleet::reports::member_report::MemberReport;

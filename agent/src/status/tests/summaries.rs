@@ -1,7 +1,7 @@
 //! Tests of the summary, its causes, and the directors' states.
 
 use lvsmesh_core::events::Fact;
-use lvsmesh_core::health::service_health::{Facts, Holder, Holding};
+use lvsmesh_core::verdict::service_health::{Facts, Holder, Holding};
 use lvsmesh_proto::internal::v1::Links;
 
 use super::*;
@@ -194,7 +194,7 @@ fn broken_link_is_the_one_cause_of_a_lost_quorum_and_lease() {
     let (voters, learners) = (BTreeSet::from([LVS_1, LVS_2]), BTreeSet::from([WEB_1]));
     let raft = RaftStatus { voters, learners, ..leader_raft_status() };
     let cases = [
-        (Links { unheard: vec![LVS_1.0], ..Links::default() }, "UDP 7401"),
+        (Links { silent_voters: vec![LVS_1.0], ..Links::default() }, "UDP 7401"),
         (Links { uncalled: vec![LVS_1.0], ..Links::default() }, "TCP 7400"),
     ];
     for (links, port) in cases {

@@ -7,10 +7,10 @@ use super::client_effects::{ClientEffect, Impact, LiveDirectors, by_name};
 use crate::doctor::{OwnInterface, interface_of};
 use crate::document::groups_by_scoped_address;
 use crate::failover::director_ranking::Programs;
-use crate::health::service_health::Reason;
 use crate::kernel_target::{preferred_directors_in, set_directors};
 use crate::model::{Attach, Failback, NodeId, SetName, Vip};
 use crate::state::State;
+use crate::verdict::service_health::Reason;
 use crate::vip_engine::reconfiguration::{Interruption, interruption};
 
 pub(super) fn effects(old: &State, new: &State, directors: &LiveDirectors) -> Vec<ClientEffect> {

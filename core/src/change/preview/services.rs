@@ -9,12 +9,12 @@ use super::successions::Succession;
 use super::trying::PathFinding;
 use super::usage::{Capacity, displaced_programs, missing_schedulers};
 use super::{Findings, ProjectedState};
-use crate::health::service_health::{Facts, Reason, Verdict};
 use crate::kernel_target::{ServiceView, explain};
 use crate::model::PoolIndex;
 use crate::model::text::summarize;
 use crate::model::{Document, Listen, PortRange, Protocol, Service, Vip};
 use crate::state::State;
+use crate::verdict::service_health::{Facts, Reason, Verdict};
 
 type Views = BTreeMap<String, ServiceView>;
 

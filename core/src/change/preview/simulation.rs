@@ -9,8 +9,8 @@ use crate::command::{Apply, Candidate, Command, HealthChange, Readiness};
 use crate::failover::director_ranking::drained;
 use crate::failover::{FleetView, Hold, Loss, NodeView, Outage};
 use crate::failover::{SetOutage, SetReport};
-use crate::fleet::membership::voters;
 use crate::kernel_target::{ServiceView, explain, plan_node};
+use crate::membership::voters;
 use crate::model::{Document, Member, NodeId, SetName, Unserved, Vip};
 use crate::state::State;
 

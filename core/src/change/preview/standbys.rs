@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::doctor::{Check, Finding};
-use crate::fleet::membership::voters;
+use crate::membership::voters;
 use crate::model::text::summarize;
 use crate::model::{Document, Member, Vip};
 use crate::state::State;

@@ -23,15 +23,15 @@ pub(super) use findings::PathFinding;
 pub use findings::{Findings, TryResults};
 
 use super::direct_routing::{NewServer, NewServers, new_servers, source_changes};
-use crate::health::data_path::listeners;
-use crate::health::probes::{ForwardingPath, PoolQueries, Query, agent_addresses};
 use crate::model::text::summarize;
 use crate::model::{
     Check, CheckKind, Document, Forwarding, HeaderValue, Member, Pool, Through, VipRoute, VipRule,
 };
 use crate::model::{PoolIndex, VipIndex};
+use crate::probes::{ForwardingPath, PoolQueries, Query, agent_addresses};
 use crate::state::State;
-use crate::vrrp::address_prober::NewAddresses;
+use crate::verdict::data_path::listeners;
+use crate::vip_engine::address_prober::NewAddresses;
 
 /// Maximum number of distinct health check probes for one change.
 const MAX_QUERIES: usize = 512;

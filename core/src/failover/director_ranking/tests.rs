@@ -3,8 +3,8 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::health::probes::Differing;
 use crate::model::NodeId;
+use crate::probes::Differing;
 use crate::time::Mono;
 
 /// Parses the fitness of a director in a fleet with groups `a` and `b`. `-a`: it cannot claim `a`; `+a` and `!a`: the

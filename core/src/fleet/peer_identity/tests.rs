@@ -8,7 +8,7 @@ use crate::model::Role;
 use crate::pki::join_tokens::JoinTokens;
 
 /// Director 1, witness 2, real server 3, and the removed node 4. Each key consists of its node's ID.
-fn sample_view(up_to_date: bool) -> FleetView {
+fn sample_view(up_to_date: bool) -> KnownMembers {
     let candidate = |id: u8, role: Role| {
         let address = SocketAddr::from(([192, 0, 2, id], 7400));
         Candidate {
@@ -27,7 +27,7 @@ fn sample_view(up_to_date: bool) -> FleetView {
     }
     state.apply(5, Command::Remove { name: "n4".into(), vacates: true });
     let voters = [NodeId(1), NodeId(2)].into();
-    FleetView { epoch: 1, state: Arc::new(state), voters, up_to_date, ..FleetView::default() }
+    KnownMembers { epoch: 1, state: Arc::new(state), voters, up_to_date, ..KnownMembers::default() }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::networks::Networks;
 use super::peer::{KnownSpare, Offer, PathFault, Peer, RETURN_DELAY, VerifiedSpare};
 use super::wire::{Path, Probe};
-use crate::fleet::membership;
+use crate::membership;
 use crate::model::NodeId;
 use crate::state::State;
 use crate::time::Mono;

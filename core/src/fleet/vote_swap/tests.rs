@@ -1,8 +1,8 @@
 use super::*;
 use crate::command::Command;
 use crate::failover::policy;
-use crate::fleet::membership::{Change, UnavailableMembers, next_change};
 use crate::fleet::test_fleet::{TestFleet, candidate, document, ids};
+use crate::membership::{Change, UnavailableMembers, next_change};
 use crate::model::NoQuorum;
 
 /// Takes the leader's steps, and asserts that none changes the policy in force.

@@ -3,8 +3,8 @@
 
 use super::*;
 use crate::command::{Amend, ConfirmationUpdate, UnconfirmedChange};
-use crate::health::service_health::Facts;
 use crate::kernel_diff::hash_schedulers::RestingWeights;
+use crate::verdict::service_health::Facts;
 
 const REAL_SERVER_OCTETS: [u8; 3] = [9, 10, 11];
 

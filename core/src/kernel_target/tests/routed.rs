@@ -2,9 +2,9 @@ use std::sync::Arc;
 
 use super::*;
 use crate::command::{Announcement, Export, Route, RouteReport};
-use crate::health::service_health::{Facts, Reason};
 use crate::model::SetName;
 use crate::routed_vips::{by_seniority, has_other_ready_director};
+use crate::verdict::service_health::{Facts, Reason};
 
 fn routed_document(directors: &[&str]) -> Document {
     let routed = Routed {

@@ -4,9 +4,9 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::document::tests::arbitrary;
-use crate::health::service_health::Facts;
 use crate::kernel_target::{blocked_vips, plan_node_holding};
 use crate::service_registration::desired_entries;
+use crate::verdict::service_health::Facts;
 
 const NODES: [NodeId; 3] = [LVS_1, LVS_2, WEB_1];
 

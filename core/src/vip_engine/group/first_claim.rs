@@ -8,8 +8,8 @@ use super::claim::Claim;
 use super::takeover_record::TakeoverRecord;
 use crate::model::{Coexist as CoexistPolicy, Vip};
 use crate::time::Mono;
+use crate::vip_engine::hand_back_requests::{HandBack, is_takeover, yields_to_foreign_router};
 use crate::vip_engine::settings::NodeSettings;
-use crate::vrrp::hand_back_requests::{HandBack, is_takeover, yields_to_foreign_router};
 use crate::vrrp::{Master, PRIORITY_GOODBYE};
 
 /// Maximum time for which a claim waits for found services. It is shorter than a VRRP backup's default timeout, and

@@ -2,7 +2,7 @@
 
 use crate::model::{Coexist, Vip};
 use crate::time::Mono;
-use crate::vrrp::hand_back_requests::is_takeover;
+use crate::vip_engine::hand_back_requests::is_takeover;
 
 /// Advert intervals for which a silent master still counts. A standby may apply the takeover's revision only after the
 /// holder has displaced that master.

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::model::{Coexist, VrrpVersion};
+use crate::vip_engine::hand_back_requests::{HandBack, HandBacks};
 use crate::vrrp::Master;
-use crate::vrrp::hand_back_requests::{HandBack, HandBacks};
 
 /// The skew time of keepalived's backup, which has priority 100.
 const BACKUP_SKEW_MS: u64 = 610;

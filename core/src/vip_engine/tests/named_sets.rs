@@ -9,7 +9,7 @@ use crate::kernel_target::election_rank;
 use crate::kernel_target::preferred_directors_in;
 use crate::model::{Coexist, SetName};
 use crate::node_fault::NodeFault;
-use crate::vrrp::hand_back_requests::HandBack;
+use crate::vip_engine::hand_back_requests::HandBack;
 
 const CLAIM: bool = true;
 const RELEASE: bool = false;

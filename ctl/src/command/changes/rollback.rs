@@ -4,7 +4,9 @@ mod pending;
 
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::stored_text::is_rollback;
-use lvsmesh_core::vrrp::hand_back_requests::{rollback_needs_request, undoes_newest_takeover};
+use lvsmesh_core::vip_engine::hand_back_requests::{
+    rollback_needs_request, undoes_newest_takeover,
+};
 
 use super::get::{DesiredState, call_history_fresh, fetch_revision, fetch_revision_to_change};
 use super::submit_revision::{ChangeOptions, ChangeRequest, MAX_MESSAGE_LEN};

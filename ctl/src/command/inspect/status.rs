@@ -3,7 +3,7 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use lvsmesh_core::health::service_health::Level;
+use lvsmesh_core::verdict::service_health::Level;
 use lvsmesh_proto::internal::status::{RaftRole, Severity};
 use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::control_client::ControlClient;

@@ -1,6 +1,6 @@
 //! `lvsctl node`.
 
-use lvsmesh_core::fleet::membership::suffices_for_strict;
+use lvsmesh_core::membership::suffices_for_strict;
 use lvsmesh_core::model::SetName;
 use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1;

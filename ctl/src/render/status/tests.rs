@@ -1,4 +1,4 @@
-use lvsmesh_core::health::service_health::Reason as Why;
+use lvsmesh_core::verdict::service_health::Reason as Why;
 use lvsmesh_proto::v1::{FailbackStatus, PoolStatus};
 
 use super::*;

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use lvsmesh_core::command::Announcement;
-use lvsmesh_core::health::service_health::Level;
+use lvsmesh_core::verdict::service_health::Level;
 use lvsmesh_proto::internal::status::RealServerState;
 use lvsmesh_proto::v1::{RealServerStatus, ServiceStatus, Traffic, WatchTrafficResponse};
 

@@ -146,7 +146,7 @@ fn each_role_can_call_only_its_permitted_rpcs() {
             Some(&issue_der(&issuer, &[ada, wrong])),
             None,
         );
-        assert!(matches!(decision, Err(CallError::Nobody(_))), "{wrong}: {decision:?}");
+        assert!(matches!(decision, Err(CallError::NoIdentity(_))), "{wrong}: {decision:?}");
     }
 }
 

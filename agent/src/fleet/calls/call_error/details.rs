@@ -59,7 +59,7 @@ fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, S
     match error {
         CallError::NoSuchCall { path } => ("NO_SUCH_CALL", vec![("call", path.clone())]),
         CallError::NoCertificate => ("NO_CERTIFICATE", vec![]),
-        CallError::Nobody(_) => ("CERTIFICATE_NAMES_NOBODY", vec![]),
+        CallError::NoIdentity(_) => ("CERTIFICATE_NAMES_NOBODY", vec![]),
         CallError::Withdrawn { .. } | CallError::Expired { .. } => {
             ("CERTIFICATE_WITHDRAWN", vec![])
         }
@@ -80,7 +80,7 @@ fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, S
         CallError::Stranger { .. } | CallError::NoMember(_) | CallError::Unidentified(_) => {
             ("NO_MEMBER", vec![])
         }
-        CallError::NoAuthority | CallError::NotItsOwn | CallError::NoOperators => {
+        CallError::NoAuthority | CallError::NoBuiltInCa | CallError::NoOperators => {
             ("CERTIFICATES_FROM_ELSEWHERE", vec![])
         }
         CallError::NoLeaseKey { .. } | CallError::NoAuthorityKey => ("KEY_NOT_HERE", vec![]),
@@ -132,7 +132,7 @@ fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, S
         }
         CallError::NotThere { .. } => ("NOT_THERE", vec![]),
         CallError::Unfit { name, .. } => ("NODE_UNFIT", node(name)),
-        CallError::NobodyFit { .. } => ("NOBODY_FIT", vec![]),
+        CallError::NoEligibleDirector { .. } => ("NOBODY_FIT", vec![]),
         CallError::NoSetHolder { .. } => ("NO_SET_HOLDER", vec![]),
         CallError::SetMoveUnconfirmed { holder, .. } => ("SET_MOVE_UNCONFIRMED", node(holder)),
         CallError::NotMoved { to, .. } => ("NOT_MOVED", node(to)),

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::failover::SetReport;
 use lvsmesh_core::failover::director_ranking::{Fitness, Programs};
-use lvsmesh_core::health::probes::HealthView;
 use lvsmesh_core::lease::wire::fleet_hash;
 use lvsmesh_core::model::{Document, SetName};
 use lvsmesh_core::node_fault::NodeFault;
+use lvsmesh_core::probes::HealthView;
 use lvsmesh_proto::internal::v1::{self as wire, SetFitness};
 
 use super::{truncate_reason, without_reasons};

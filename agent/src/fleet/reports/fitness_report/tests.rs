@@ -20,7 +20,7 @@ fn node_with_faults(reason: &str) -> NodeView {
         ..NodeView::default()
     };
     node.unreachable = node_ids(&[2, 3]);
-    node.unheard = node_ids(&[4]);
+    node.silent_voters = node_ids(&[4]);
     node.groups["1"].is_unadvertised = true;
     let groups = &mut node.fitness.groups;
     groups["0"].unclaimable = Some(NodeFault::default());

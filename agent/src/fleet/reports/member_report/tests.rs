@@ -1,6 +1,6 @@
 use lvsmesh_core::failover::director_ranking::{Programs, Score, item_fault};
-use lvsmesh_core::health::probes::Differing;
 use lvsmesh_core::node_fault::{FaultId, FaultKind};
+use lvsmesh_core::probes::Differing;
 use lvsmesh_proto::internal::v1::SelfResponse;
 
 use super::previous_release::is_same_fault;

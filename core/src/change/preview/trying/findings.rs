@@ -15,7 +15,7 @@ use crate::command::{Command, HealthChange};
 use crate::health::Unhealthy;
 use crate::model::text::summarize;
 use crate::state::State;
-use crate::vrrp::address_prober::AddressUse;
+use crate::vip_engine::address_prober::AddressUse;
 
 /// One director's results. A probe that was not sent, or that the time limit cut short, has no entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use crate::model::text::summarize;
 use crate::model::{Attach, PoolIndex, VipIndex};
 use crate::packet::arp::DisplayMac;
 use crate::state::State;
-use crate::vrrp::address_prober::{AddressUse, NewAddresses};
+use crate::vip_engine::address_prober::{AddressUse, NewAddresses};
 
 /// Time by which an advert may be late.
 const ADVERT_MARGIN: Duration = Duration::from_millis(200);

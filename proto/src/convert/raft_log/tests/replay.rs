@@ -1,7 +1,7 @@
 //! Replays logs that mix every kind of entry. They use few pools, real servers and nodes, so that entries interact.
 
 use lvsmesh_core::command::{Announcement, Export, LocalChange, Merge, Route, RouteReport};
-use lvsmesh_core::fleet::fleet_id::FleetId;
+use lvsmesh_core::fleet_id::FleetId;
 use lvsmesh_core::model::TlsFiles;
 use lvsmesh_core::model::WebhookFormat;
 use std::collections::BTreeSet;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::*;
 use crate::change::preview::LiveDirectors;
 use crate::model::{Attach, Vip};
-use crate::vrrp::address_prober::AddressUse::{self, *};
+use crate::vip_engine::address_prober::AddressUse::{self, *};
 
 const DATABASE: AddressUse = Host([2, 0, 0, 0, 0, 10]);
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::health::service_health::Reason as Why;
+use lvsmesh_core::verdict::service_health::Reason as Why;
 use lvsmesh_proto::v1::{NodeStatus, RealServerStatus, ServiceStatus, StatusResponse, VipStatus};
 
 use super::progress::{Outlook, gets_traffic, has_reason, is_down, unserved_reason};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::health::service_health::Level;
-use lvsmesh_core::health::service_health::Reason as Why;
+use lvsmesh_core::verdict::service_health::Level;
+use lvsmesh_core::verdict::service_health::Reason as Why;
 use lvsmesh_proto::v1::{NodeStatus, RealServerStatus, ServiceStatus, StatusResponse, VipStatus};
 
 use super::WaitUntil;

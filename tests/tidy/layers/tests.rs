@@ -136,5 +136,5 @@ fn import_from_a_higher_or_unlisted_layer_is_reported() {
         "  x/src/top.rs takes from x/src/low/deep.rs: it\n".to_owned(),
     )];
     assert_eq!(upward_imports(&found, "x", &["low", "top"]), fault);
-    assert_eq!(upward_imports(&found, "x", &["top"]), fault, "a room that the table lacks");
+    assert_eq!(upward_imports(&found, "x", &["top"]), fault, "a module that the table lacks");
 }

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use super::virtual_router::share_adverts;
 use crate::model::{Coexist, Vip};
 use crate::state::State;
 use crate::stored_text::RevisionIntent;
+use crate::vrrp::virtual_router::share_adverts;
 
 /// The highest priority that `lvsctl vip yield` sets by default. A script may set it in another way.
 const MAX_YIELD_PRIORITY: u8 = 2;

@@ -1,7 +1,6 @@
 //! Checks module layering: a top-level module may import only modules below it in [`MODULE_LAYERS`].
 //!
-//! A top-level module, called a room in the failure message, is a file directly in a crate's `src` together with the
-//! directory of the same name. A module one level down has a layer of its own if it is listed.
+//! A top-level module is a file directly in a crate's `src`, together with the directory of the same name.
 
 mod source;
 
@@ -10,19 +9,21 @@ use source::{Files, Imports, find_imports};
 /// Each crate's top-level modules, highest layer first. List a new module below all that import it and above all that
 /// it imports.
 #[rustfmt::skip]
-const MODULE_LAYERS: [(&str, &[&str]); 6] = [
+const MODULE_LAYERS: [(&str, &[&str]); 7] = [
     ("core", &[
-        "lib", "notify", "change/trace", "change/auto_rollback", "change", "doctor", "service_registration",
-        "health/service_health", "health/data_path", "vrrp/trial_observer", "vrrp/address_prober", "vip_engine",
-        "vrrp/hand_back_requests", "fleet/adaptive_quorum",
-        "failover", "routed_vips", "kernel_target", "kernel_diff", "discovery",
-        "failover/director_ranking", "health/probes", "failover/failback", "fleet", "fleet/peer_identity",
-        "fleet/peer_paths", "fleet/node_down", "fleet/sole_voter", "state", "stored_text", "fleet/membership",
-        "command", "fleet/fleet_id", "events", "pki", "document", "health", "lease", "vrrp", "packet", "model", "time",
-        "version", "error_chain", "script_output", "body_pattern",
+        "lib", "notify", "change", "doctor", "service_registration", "verdict", "vip_engine", "failover", "probes",
+        "routed_vips", "kernel_target", "kernel_diff", "discovery", "fleet", "state", "stored_text", "membership",
+        "command", "fleet_id", "events", "pki", "document", "health", "lease", "vrrp", "packet", "node_fault", "model",
+        "time", "version", "error_chain", "script_output", "body_pattern",
     ]),
     ("common", &["lib", "scripts", "shell", "otlp", "tls", "text", "tree"]),
     ("proto", &["lib", "internal", "backup", "convert", "json", "version"]),
+    ("kernel", &[
+        "fake", "netlink_backend", "lib", "egress_filter", "vip_netlink_socket", "vip_probe", "socket_priority",
+        "tunnels_and_routes", "routing", "raw", "neighbour", "gateway", "offload", "dummy_devices", "interface", "macvlan",
+        "address", "ipvs", "fou", "genl", "nft", "conntrack", "nfnetlink", "icmp_echo", "datagram_error_queue",
+        "socket_listing", "sysctl", "modules", "runtime_state_file", "poll", "clock", "error", "constants",
+    ]),
     ("agent", &[
         "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status",
         "routed_vips", "controllers", "doctor", "notify", "service_registration", "discovery", "health", "data_path", "pki",
@@ -37,8 +38,12 @@ const MODULE_LAYERS: [(&str, &[&str]); 6] = [
     ]),
 ];
 
-/// Known violations as (importer, imported). Fix them and remove them from this list.
-const ALLOWED_VIOLATIONS: &[(&str, &str)] = &[];
+/// The imports that go upwards, as (importer, imported).
+const CYCLES: [(&str, &str); 1] = [
+    // `address` owns the netlink connection on which `interface` sends its requests, and uses the results to name the
+    // link and the prefix of an address.
+    ("kernel/src/address", "kernel/src/interface"),
+];
 
 #[test]
 fn modules_import_only_from_lower_layers() {
@@ -46,14 +51,14 @@ fn modules_import_only_from_lower_layers() {
     for (name, layers) in MODULE_LAYERS {
         let imports = crate_imports(name);
         for (from, to, message) in upward_imports(&imports, name, layers) {
-            if !ALLOWED_VIOLATIONS.contains(&(from.as_str(), to.as_str())) {
+            if !CYCLES.contains(&(from.as_str(), to.as_str())) {
                 violations += &message;
             }
         }
     }
     assert!(
         violations.is_empty(),
-        "\nA room imports one that stands above it, or is missing, in the table ROOMS of tests/tidy/rooms.rs.\n{violations}"
+        "\nA module imports one that is above it, or is missing, in MODULE_LAYERS of tests/tidy/layers.rs.\n{violations}"
     );
 }
 
@@ -83,9 +88,7 @@ fn describe_import(imports: &Imports, from: &str, to: &str) -> String {
 fn upward_imports(imports: &Imports, name: &str, layers: &[&str]) -> Vec<(String, String, String)> {
     let top_module = |file: &str| {
         let relative = file.trim_start_matches(&format!("{name}/src/"));
-        let segments = Vec::from_iter(relative.trim_end_matches(".rs").split('/').take(2));
-        let nested = segments.join("/");
-        if layers.contains(&nested.as_str()) { nested } else { segments[0].to_owned() }
+        relative.split(['/', '.']).next().unwrap_or_default().to_owned()
     };
     let layer_index = |file: &str| layers.iter().position(|known| *known == top_module(file));
     imports

@@ -16,13 +16,13 @@ pub use observed::{OwnClaims, silent_groups};
 use crate::command::{Announcement, Export, Route};
 use crate::failover::FleetView;
 use crate::failover::director_ranking::{Fitness, GroupFitness};
-use crate::health::data_path::Fault;
 use crate::kernel_diff::ServiceKey;
 use crate::kernel_target::{RealServerView, ServiceView};
 use crate::model::{Document, NodeId, SetName, Vip, keyword_enum};
 use crate::node_fault::NodeFault;
 use crate::routed_vips::directors;
 use crate::state::State;
+use crate::verdict::data_path::Fault;
 
 keyword_enum!(
     /// The health level of a service, ordered from best to worst. The names appear in output, and are stable.

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::membership::{Configuration, is_redundant};
 use crate::command::AdaptiveStep;
 use crate::failover::policy;
+use crate::membership::{Configuration, is_redundant};
 use crate::model::{Document, NoQuorum, NodeId};
 use crate::state::State;
 use crate::vrrp::no_quorum_fallback::Policy;

@@ -1,8 +1,8 @@
 //! Tests for hints, and the suspects that their probes find.
 
 use super::*;
-use crate::health::probes::{Hint, HintedProbe, Suspects, watched_ports};
 use crate::model::{NodeId, Protocol};
+use crate::probes::{Hint, HintedProbe, Suspects, watched_ports};
 
 const NODE: NodeId = NodeId(2);
 
