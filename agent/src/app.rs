@@ -282,7 +282,7 @@ impl Agent {
             credentials,
             key_store,
             lease_keyring,
-            ui_origin: sessions.as_ref().map(|it| it.origin.clone()).unwrap_or_default(),
+            ui_origin: sessions.as_ref().map_or_default(|it| it.origin.clone()),
         });
         let fleet = FleetHandle {
             leader: Leader::new(raft.clone(), channels.clone(), timeouts, membership.clone()),
@@ -516,7 +516,7 @@ fn generate_incarnation() -> Result<u64, AppError> {
 /// Logs and returns the settings in `agent.toml` that differ from this node's registration. Such changes are easy to
 /// overlook, because they have no effect until the node rejoins.
 fn config_differences(config: &Config, member: Option<&Member>) -> Arc<[String]> {
-    let lines = member.map(|member| bootstrap::differences(config, member)).unwrap_or_default();
+    let lines = member.map_or_default(|member| bootstrap::differences(config, member));
     for difference in &lines {
         tracing::warn!(difference, "agent.toml differs from this node's registration in the fleet");
     }

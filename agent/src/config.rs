@@ -464,7 +464,7 @@ fn parse_addresses(value: toml::Value) -> Result<Vec<IpAddr>, ValueError> {
 
 fn parse_certificate_lifetime(value: toml::Value) -> Result<Duration, ValueError> {
     const MIN_LIFETIME: Duration = Duration::from_secs(10);
-    const MAX_LIFETIME: Duration = Duration::from_secs(8760 * 3600);
+    const MAX_LIFETIME: Duration = Duration::from_hours(365 * 24);
     let text = parse_string(value)?;
     let lifetime = words::parse_duration(&text)
         .ok_or_else(|| DurationError::InvalidLifetime { text: text.clone() })?;

@@ -227,7 +227,7 @@ const METRICS: &[Measure] = &[
     gauge("status.faults", "Causes in that status, apart from notes, drains and trials",
         |s| s.status.samples(fleet_status::fault_samples)),
     gauge("track.failing", "1 while that tracked item fails on this director, with or without a weight", tracked_item_samples),
-    gauge("single_points_of_failure", "Nodes whose failure would take VIPs down, in a fleet with several directors or what is left of a pair; only on the holder and the leader", |s| s.survival.borrow().single_points.map(count_sample).unwrap_or_default()),
+    gauge("single_points_of_failure", "Nodes whose failure would take VIPs down, in a fleet with several directors or what is left of a pair; only on the holder and the leader", |s| s.survival.borrow().single_points.map_or_default(count_sample)),
     gauge("conntrack.full", "1 while this machine's connection tracking table is full", |s| {
         bool_sample(s.survival.borrow().is_conntrack_full)
     }),

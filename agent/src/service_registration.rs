@@ -43,7 +43,7 @@ const MIN_PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Maximum time spent deleting the fleet's entries from a registry that was removed from the document.
-const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(600);
+const DEREGISTER_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Publishes services to registries until `shutdown` is cancelled. Entries are left in place for the next leader.
 pub(crate) async fn run(

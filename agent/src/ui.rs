@@ -106,7 +106,7 @@ async fn security_middleware(
 /// Whether `host` is an IP address or a name without dots. A third party cannot control either through public DNS.
 fn is_ip_or_dotless_host(host: &str) -> bool {
     let socket_ip = host.parse::<SocketAddr>().map(|address| address.ip()).ok();
-    let bracketed = || host.strip_prefix('[')?.strip_suffix(']')?.parse::<IpAddr>().ok();
+    let bracketed = || host.strip_circumfix('[', ']')?.parse::<IpAddr>().ok();
     if socket_ip.or_else(|| host.parse().ok()).or_else(bracketed).is_some() {
         return true;
     }

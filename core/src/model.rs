@@ -162,7 +162,7 @@ impl Failback {
 
     /// Default delay for `delayed`. It is longer than a restart, and than the one or two seconds that the sync daemon
     /// takes to send new connections.
-    pub const DELAY: Duration = Duration::from_secs(60);
+    pub const DELAY: Duration = Duration::from_mins(1);
 
     /// Returns the keyword used in the document.
     #[must_use]

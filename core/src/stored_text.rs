@@ -97,7 +97,7 @@ pub fn is_rollback(message: &str) -> bool {
 #[must_use]
 pub fn rolled_back_revision(message: &str) -> Option<(u64, &str)> {
     let (subject, reason) = message.split_once(": ").unwrap_or((message, ""));
-    let revision = subject.strip_prefix("revision ")?.strip_suffix(" was rolled back")?;
+    let revision = subject.strip_circumfix("revision ", " was rolled back")?;
     Some((revision.parse().ok()?, reason))
 }
 

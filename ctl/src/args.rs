@@ -52,7 +52,7 @@ impl Args {
 
 /// Adds a tip to use `-f` if the unexpected argument is an existing file.
 fn add_file_tip(mut error: clap::Error) -> clap::Error {
-    let context_value = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let context_value = |kind| error.get(kind).map_or_default(ToString::to_string);
     let (argument, usage) =
         (context_value(ContextKind::InvalidArg), context_value(ContextKind::Usage));
     let is_file = !argument.starts_with('-') && Path::new(&argument).exists();
@@ -78,7 +78,7 @@ pub(crate) fn translate_kubectl_command(
     arguments: impl Iterator<Item = OsString>,
 ) -> Option<&'static str> {
     let words: Vec<String> = arguments.filter_map(|word| word.into_string().ok()).collect();
-    words.windows(2).find_map(|pair| match (pair[0].as_str(), pair[1].as_str()) {
+    words.array_windows().find_map(|[verb, noun]| match (verb.as_str(), noun.as_str()) {
         ("get", "node" | "nodes") => Some("node list"),
         ("service", "list") => Some("get services"),
         ("realserver", "list") => Some("pool list"),

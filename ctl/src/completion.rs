@@ -60,7 +60,7 @@ fn complete_last_word(command: Command, words: Vec<OsString>) -> Option<String> 
     // Offer options only after a dash, because there are many.
     let visible = candidates.iter().filter(|it| wants_options || !is_option(it));
     let lines = visible.map(|it| {
-        let help = it.get_help().map(ToString::to_string).unwrap_or_default();
+        let help = it.get_help().map_or_default(ToString::to_string);
         let help: String =
             help.lines().next().unwrap_or_default().chars().take(MAX_DESCRIPTION_LEN).collect();
         format!("{}\t{help}\n", it.get_value().to_string_lossy())

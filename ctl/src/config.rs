@@ -195,7 +195,7 @@ fn parse_endpoint(text: &str) -> Result<String, Failure> {
     let text = [HTTPS_PREFIX, HTTP_PREFIX]
         .into_iter()
         .find_map(|scheme| text.strip_prefix(scheme))
-        .map_or(text, |rest| rest.strip_suffix('/').unwrap_or(rest));
+        .map_or(text, |rest| rest.trim_suffix('/'));
     if let Ok(address) = text.parse::<std::net::IpAddr>() {
         return Ok(std::net::SocketAddr::new(address, DEFAULT_PORT).to_string());
     }

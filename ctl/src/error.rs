@@ -161,7 +161,7 @@ impl Failure {
         let conflict = decode_trailer::<v1::HistoryResponse>(status, "lvsmesh-conflict-bin");
         let hint = text_trailer(status, "lvsmesh-hint-bin").or_else(|| default_hint(exit));
         let is_response_lost = is_response_lost(status);
-        let details = conflict.map_or_else(Vec::new, describe_conflicting_revisions);
+        let details = conflict.map_or_default(describe_conflicting_revisions);
         let lacks_quorum = exit == Exit::NoQuorum && is_no_quorum_error(status);
         Self { details, hint, is_response_lost, lacks_quorum, ..Self::new(exit, message) }
     }

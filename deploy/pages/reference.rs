@@ -39,7 +39,7 @@ pub(crate) fn render_command_reference(program: &Command) -> String {
             commands += &format!("`{name} {}`\n\n", positional.join(" "));
         }
         let about = command.get_long_about().or_else(|| command.get_about());
-        let about = about.map(ToString::to_string).unwrap_or_default();
+        let about = about.map_or_default(ToString::to_string);
         commands += &format!("{}.\n", about.trim_end().trim_end_matches('.'));
 
         let (mut own, mut links) = (Vec::new(), Vec::new());
@@ -126,13 +126,13 @@ fn non_global_arguments(command: &Command) -> impl Iterator<Item = &Arg> {
 
 /// Formats an argument's usage, such as `-f, --file FILE` or `[NAME]...`.
 fn format_usage(argument: &Arg) -> String {
-    let short = argument.get_short().map(|short| format!("-{short}, ")).unwrap_or_default();
+    let short = argument.get_short().map_or_default(|short| format!("-{short}, "));
     format!("{short}{argument}").replace(['<', '>'], "")
 }
 
 fn argument_item(argument: &Arg) -> String {
     let help = argument.get_long_help().or_else(|| argument.get_help());
-    let help = help.map(ToString::to_string).unwrap_or_default();
+    let help = help.map_or_default(ToString::to_string);
     let mut sentences = vec![help.trim_end().trim_end_matches('.').to_owned()];
     if argument.get_action().takes_values() {
         let values = argument.get_possible_values();

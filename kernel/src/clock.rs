@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use lvsmesh_core::time::millis;
 use lvsmesh_core::time::{Mono, nanos};
 use nix::time::{ClockId, clock_gettime};
 
@@ -19,7 +20,7 @@ pub fn raw_now() -> Mono {
 #[must_use]
 pub fn unix_ms() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
+    millis(since_epoch)
 }
 
 /// Reads `CLOCK_BOOTTIME`: the time since boot, including suspension, slewed by NTP.

@@ -180,9 +180,9 @@ fn find_socket_owners(inodes: &BTreeSet<u64>) -> BTreeMap<u64, Program> {
         let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else { continue };
         for file in files.filter_map(Result::ok) {
             let Ok(link) = fs::read_link(file.path()) else { continue };
-            let inode = link.to_str().and_then(|link| {
-                link.strip_prefix("socket:[")?.strip_suffix(']')?.parse::<u64>().ok()
-            });
+            let inode = link
+                .to_str()
+                .and_then(|link| link.strip_circumfix("socket:[", ']')?.parse::<u64>().ok());
             // Between fork and exec, an agent's child has its sockets under the name of one of its threads.
             let is_agents =
                 |inode: &u64| owners.get(inode).is_some_and(|(name, _)| name == AGENT_PROCESS_NAME);

@@ -136,6 +136,8 @@ fn checked_path(name: &Sysctl, operation: &'static str) -> Result<PathBuf, Kerne
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -174,6 +176,6 @@ mod tests {
     #[test]
     fn non_numeric_value_is_an_error() {
         let error = read(&Sysctl("kernel/ostype".into())).unwrap_err();
-        assert!(matches!(error, KernelError::Malformed { .. }), "{error}");
+        assert_matches!(error, KernelError::Malformed { .. }, "{error}");
     }
 }

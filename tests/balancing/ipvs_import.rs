@@ -1,5 +1,6 @@
 //! The imported configuration of a running keepalived yields exactly the IPVS table that is already in the kernel.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -76,7 +77,7 @@ fn imported_table(arguments: &[&str], down: &[&str]) -> Table {
         unix_ms: 0,
     };
     let outcome = state.apply(1, command::Command::Apply(apply));
-    assert!(matches!(outcome, command::Outcome::Applied { .. }), "{outcome:?}");
+    assert_matches!(outcome, command::Outcome::Applied { .. });
     state.apply(2, command::Command::Health(changes.collect()));
     plan_node(&state, NodeId(1), true).table
 }

@@ -48,7 +48,7 @@ fn cleared_ipvs_table_is_restored_and_reported_as_drift() {
                 .is_some_and(|node| node.drift_repaired > before && !node.last_drift.is_empty())
         },
     );
-    timing::log_line(&status.node(LVS_1.0).map(|node| node.last_drift.clone()).unwrap_or_default());
+    timing::log_line(&status.node(LVS_1.0).map_or_default(|node| node.last_drift.clone()));
     let _pages = deployment.fetch_many(2);
 }
 

@@ -7,6 +7,7 @@
 //!
 //! Each command is timed from start to exit. *Written* is what the first director's agent wrote to disk in that time.
 //! *Seen* is the number of new revisions that `status --watch` reported.
+use std::assert_matches;
 use std::fmt::Write as _;
 use std::io::{BufRead as _, BufReader};
 use std::net::{IpAddr, Ipv4Addr};
@@ -54,7 +55,7 @@ fn main() {
         let started_at = Instant::now();
         let run = fleet.ctl.run(args);
         let elapsed = started_at.elapsed();
-        assert!(matches!(run.code, 0 | 3), "{label}: {}{}", run.out, run.err);
+        assert_matches!(run.code, 0 | 3, "{label}: {}{}", run.out, run.err);
         // The watcher gets the update within half a second, but also needs time to read it.
         let has_new_revisions = |min_count: u64| {
             (watcher.revision_count() >= revisions_before + min_count).then_some(())

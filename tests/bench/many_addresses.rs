@@ -59,7 +59,7 @@ impl Measurement {
             self.failover.map_or("none".to_owned(), |it| format!("{:.1} s", it.as_secs_f64()));
         let ratio =
             self.failover.zip(keepalived.failover).map(|(own, other)| own.div_duration_f64(other));
-        let ratio = ratio.map(|it| format!("{it:.2}")).unwrap_or_default();
+        let ratio = ratio.map_or_default(|it| format!("{it:.2}"));
         println!("| {label} | {failover} | {ratio} | {leases_lost} | {:.1} % |", self.idle_percent);
     }
 }

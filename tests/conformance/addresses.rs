@@ -1,5 +1,6 @@
 //! Addresses and sysctls.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -51,7 +52,7 @@ fn linux_interrupted_dump_of_addresses_is_repeated() {
                 match caller.addresses().await {
                     Ok(listed) => assert!(listed.is_superset(&expected)),
                     Err(error) => {
-                        assert!(matches!(error, KernelError::Unsteady { .. }), "{error:?}");
+                        assert_matches!(error, KernelError::Unsteady { .. });
                     }
                 }
             }

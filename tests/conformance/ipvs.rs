@@ -1,5 +1,6 @@
 //! The IPVS table.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -294,7 +295,7 @@ async fn fake_kernel_without_ipvs_has_no_table_and_rejects_table_actions() {
         .perform(&TableAction::RemoveService(tcp_service("192.0.2.1:80")).into())
         .await
         .unwrap_err();
-    assert!(matches!(error, KernelError::IpvsMissing), "{error}");
+    assert_matches!(error, KernelError::IpvsMissing, "{error}");
 }
 
 /// Passes on any kernel: with IPVS there is a table, and without it the error is `IpvsMissing`.

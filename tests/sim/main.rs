@@ -403,8 +403,7 @@ fn sole_voter_campaigning_without_consent_causes_split_brain() {
     let violation = |seed: u64| {
         restores::run_without_peer_consent(default_config(seed))
             .err()
-            .map(|it| it.to_string())
-            .unwrap_or_default()
+            .map_or_default(|it| it.to_string())
     };
     let found = SCRIPTED_RESTORE_SEEDS.into_iter().find(|seed| violation(*seed).contains(MARKER));
     println!("seed {} has two holders", found.expect("no seed shows two holders"));

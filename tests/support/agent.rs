@@ -32,6 +32,14 @@ pub struct Settings {
     pub otlp_endpoint: Option<String>,
 }
 
+/// Returns the directory with the binaries of the previous release, which `tests/upgrade/build` builds.
+#[must_use]
+pub fn previous_release() -> PathBuf {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/previous");
+    assert!(directory.join("lvs-agent").exists(), "run `tests/upgrade/build` first");
+    directory
+}
+
 /// Returns the directory `tests/upgrade/stored/NAME`.
 #[must_use]
 pub fn stored_directory(name: &str) -> PathBuf {

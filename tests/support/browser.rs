@@ -255,7 +255,7 @@ impl Browser {
         path: &str,
         message: Option<Value>,
     ) -> std::io::Result<Value> {
-        let body = message.map_or_else(String::new, |message| message.to_string());
+        let body = message.map_or_default(|message| message.to_string());
         let response = self.namespace.run_inside(|| {
             let mut connection = TcpStream::connect(("127.0.0.1", CHROMEDRIVER_PORT))?;
             write!(

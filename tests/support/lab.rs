@@ -476,7 +476,7 @@ fn print_logs(root: &Path) {
 /// Copies each log to `MACHINE-FILE` in `directory`.
 fn save_logs(root: &Path, directory: &Path) {
     for file in log_files(root) {
-        let name = file.strip_prefix(root).unwrap_or(&file).to_string_lossy().replace('/', "-");
+        let name = file.trim_prefix(root).to_string_lossy().replace('/', "-");
         if let Err(error) = std::fs::copy(&file, directory.join(&name)) {
             log_line(&format!("cannot save {name} in {}: {error}", directory.display()));
         }

@@ -92,8 +92,7 @@ impl Process {
     #[must_use]
     pub fn output(&self) -> String {
         std::fs::read(&self.log)
-            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-            .unwrap_or_default()
+            .map_or_default(|bytes| String::from_utf8_lossy(&bytes).into_owned())
     }
 }
 

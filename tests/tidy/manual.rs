@@ -104,7 +104,7 @@ fn every_metric_is_in_the_reference() {
 #[test]
 fn every_sysctl_of_ipvs_is_in_the_reference() {
     let settings = SETTINGS.iter().map(|setting| {
-        let recommended = setting.recommended.map_or_else(String::new, |value| value.to_string());
+        let recommended = setting.recommended.map_or_default(|value| value.to_string());
         format!(
             "`{}` {} to {}, {}, {recommended}",
             setting.name,

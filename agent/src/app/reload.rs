@@ -159,9 +159,8 @@ fn certificate_warning(
         }
         Ok(false) => expiry_warning,
         Err(error) => {
-            let expiry_warning = expiry_warning
-                .map(|expiry_warning| format!("; {expiry_warning}"))
-                .unwrap_or_default();
+            let expiry_warning =
+                expiry_warning.map_or_default(|expiry_warning| format!("; {expiry_warning}"));
             Some(format!(
                 "cannot reload the certificates; keeping the previous ones: {}{expiry_warning}",
                 chain(&error)

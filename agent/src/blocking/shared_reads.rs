@@ -13,7 +13,7 @@ type LastRead<T> = tokio::sync::Mutex<Option<(Instant, T)>>;
 /// Time after which a read that hangs is left alone, because the file may have been replaced or mounted again. It
 /// doubles while the new reads hang too.
 const FIRST_PATIENCE: Duration = Duration::from_secs(10);
-const MAX_PATIENCE: Duration = Duration::from_secs(3600);
+const MAX_PATIENCE: Duration = Duration::from_hours(1);
 
 /// The reads of one key, while any runs or is awaited.
 #[derive(Debug)]

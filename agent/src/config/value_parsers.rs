@@ -67,7 +67,7 @@ pub(super) fn duration_parser_with_min(
     move |value| {
         let text = parse_string(value)?;
         let parsed =
-            parse_duration(&text).filter(|it| (min..=Duration::from_secs(3600)).contains(it));
+            parse_duration(&text).filter(|it| (min..=Duration::from_hours(1)).contains(it));
         parsed.ok_or_else(|| DurationError::Invalid { text, min }.into())
     }
 }

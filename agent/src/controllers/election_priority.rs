@@ -246,6 +246,8 @@ fn address_commands(state: &State, own_id: NodeId) -> [LeaseCommand; 2] {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
     use std::cell::RefCell;
 
@@ -394,10 +396,8 @@ mod tests {
             state.send_replace(fleet.applied());
             tokio::task::yield_now().await;
             let second = drain_commands();
-            assert!(
-                matches!(second.as_slice(), [LeaseCommand::Vips(vips)] if vips.is_empty()),
-                "{second:?}"
-            );
+            assert_matches!(second.as_slice(), [LeaseCommand::Vips(vips)] if vips.is_empty(),
+                "{second:?}");
 
             report_tx.send_replace(sample_report(Some("no carrier")));
             tokio::task::yield_now().await;

@@ -17,6 +17,7 @@ use lvsmesh_core::failover::failback::{
 use lvsmesh_core::model::{Member, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
+use lvsmesh_core::time::millis;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::internal::status::FailbackCondition;
 use lvsmesh_proto::v1::FailbackStatus;
@@ -234,7 +235,6 @@ async fn fail_back_default_set(handover: &Handover, name: &str) -> bool {
 
 /// Builds the failback status that `lvsctl status` shows for a wait condition.
 fn waiting_status(to: &str, until: &Until) -> FailbackStatus {
-    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let (waits_for, remaining_ms, reason) = match until {
         Until::Fit(reason) => (FailbackCondition::Eligible, 0, reason.as_str()),
         Until::Proven(remaining) => (FailbackCondition::DelayElapsed, millis(*remaining), ""),

@@ -76,7 +76,7 @@ fn emit_trace(
         KeyValue::new("from", from.clone()),
         KeyValue::new("to", fleet.identity.name.clone()),
         KeyValue::new("cause", if released { "released" } else { "silent" }),
-        KeyValue::new("reason", event.map(|it| it.reason).unwrap_or_default()),
+        KeyValue::new("reason", event.map_or_default(|it| it.reason)),
         KeyValue::new("set", set.to_string()),
         KeyValue::new("vips", format_vips(fleet.applied_state().document().groups_in(set))),
     ];

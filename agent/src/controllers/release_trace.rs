@@ -19,7 +19,7 @@ use crate::lease::{Release, format_vips};
 use crate::telemetry::propagate;
 
 /// Maximum wait for the new holder's trace. After it, the span starts a trace of its own.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(300);
+const SEARCH_TIMEOUT: Duration = Duration::from_mins(5);
 /// The same after this node has become the holder again. The other holder may still be waiting for its event.
 const SEARCH_TIMEOUT_AS_HOLDER: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -123,7 +123,7 @@ pub(crate) async fn handle_consent_request(
 
 fn consent_response(objection: Option<Objection>) -> ConsentResponse {
     ConsentResponse {
-        objection: objection.map(|it| it.to_string()).unwrap_or_default(),
+        objection: objection.map_or_default(|it| it.to_string()),
         ahead: objection == Some(Objection::Ahead),
     }
 }

@@ -65,7 +65,7 @@ impl DataPath {
             .collect();
         let (direct, via_ipvs) =
             tokio::join!(join_all(tests), self.probe_and_sample(&mut monitor_state, &due));
-        let probes = via_ipvs.map(|(_, probes)| probes).unwrap_or_default();
+        let probes = via_ipvs.map_or_default(|(_, probes)| probes);
         for ((index, listener, server), mut evidence) in pairs.into_iter().zip(direct) {
             let listener_probes = || {
                 due.iter()
@@ -129,11 +129,11 @@ impl DataPath {
             };
             v1::ProbedHop { name: hop.name().to_owned(), result: result.name().to_owned() }
         };
-        let (cause, fix) = diagnosis.map(|it| (it.cause, it.fix)).unwrap_or_default();
+        let (cause, fix) = diagnosis.map_or_default(|it| (it.cause, it.fix));
         v1::ProbedPath {
             director: self.fleet.identity.name.clone(),
             vip: listener.vip.to_string(),
-            real_server: server.map(|it| it.address.to_string()).unwrap_or_default(),
+            real_server: server.map_or_default(|it| it.address.to_string()),
             hops: Hop::ALL.into_iter().zip(confirmed).map(hop).collect(),
             failed_hop: failed.map_or("", Hop::name).to_owned(),
             cause,

@@ -77,7 +77,7 @@ impl DataPath {
         for (position, (index, address)) in due.iter().enumerate() {
             let group =
                 state.document().vip(&monitor_state.monitor.listeners()[*index].service.vip);
-            let set = group.map(|it| it.failover_set.clone()).unwrap_or_default();
+            let set = group.map_or_default(|it| it.failover_set.clone());
             let interface = group.map_or("", |it| it.interface.as_str());
             batches.entry((set, interface, address.is_ipv6())).or_default().push(position);
         }

@@ -40,10 +40,10 @@ const MIN_QUERY_INTERVAL: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum time between two reads. Only a read shows that Consul has begun to hide instances which the pool never had.
-const MAX_READ_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_READ_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Time for which instances stay after Consul has hidden them. Their health is unknown meanwhile.
-const HIDDEN_INSTANCES_TIMEOUT: Duration = Duration::from_secs(300);
+const HIDDEN_INSTANCES_TIMEOUT: Duration = Duration::from_mins(5);
 
 const HIDDEN_INSTANCES_WARNING: &str = "the removal of real servers that Consul hides from the token, \
                                         which needs `service:read` and `node:read`";

@@ -92,7 +92,7 @@ fn parse_key_values(pairs: &[Pair]) -> Result<Targets, ValueError> {
     let mut first_error = None;
     for pair in pairs {
         let key = BASE64.decode(pair.key.as_bytes()).unwrap_or_default();
-        let key = String::from_utf8_lossy(&key).into_owned();
+        let key = String::from_utf8_lossy_owned(key);
         match parse_value(&key, &pair.value) {
             Ok(found) => {
                 real_servers.extend(found.real_servers);

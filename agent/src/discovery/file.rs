@@ -168,6 +168,7 @@ fn read_file(path: &Path) -> Result<Text, FileError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::net::SocketAddr;
 
     use lvsmesh_core::model::RealServer;
@@ -381,14 +382,14 @@ mod tests {
         };
         let patience = Duration::from_millis(100);
         for _ in 0..3 {
-            assert!(matches!(snapshot_within(patience), Err(FileError::Blocked { .. })));
+            assert_matches!(snapshot_within(patience), Err(FileError::Blocked { .. }));
         }
         // A second reader would take a part of the text.
         let padding = " ".repeat(1 << 20);
         std::fs::write(&path, format!(r#"[{padding}{{"targets": ["10.0.0.1:80"]}}]"#)).unwrap();
         assert_eq!(snapshot_within(READ_TIMEOUT).unwrap(), [real_server("10.0.0.1:80", 1)]);
 
-        assert!(matches!(snapshot_within(patience), Err(FileError::Blocked { .. })));
+        assert_matches!(snapshot_within(patience), Err(FileError::Blocked { .. }));
         let new_path = directory.path().join("web.new");
         std::fs::write(&new_path, "[]").unwrap();
         std::fs::rename(&new_path, &path).unwrap();

@@ -16,6 +16,7 @@ use lvsmesh_core::failover::director_ranking::{GroupFitness, disconnected};
 use lvsmesh_core::kernel_target::{Holdings, plan_node_holding};
 use lvsmesh_core::model::{Member, NoQuorum};
 use lvsmesh_core::state::State;
+use lvsmesh_core::time::millis;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_kernel::icmp_echo::EchoSocket;
 use lvsmesh_kernel::interface::next_hop;
@@ -329,8 +330,8 @@ impl Doctor {
         Purpose {
             is_all_on_trial: state.is_all_on_trial(),
             uplinks: neighbors.into_iter().filter_map(next_hop).map(|it| it.interface).collect(),
-            roles: member.map(|member| member.roles.clone()).unwrap_or_default(),
-            addresses: member.map(|member| member.addresses.clone()).unwrap_or_default(),
+            roles: member.map_or_default(|member| member.roles.clone()),
+            addresses: member.map_or_default(|member| member.addresses.clone()),
             // Plan as the holder, which this node may become at any time. There is no plan before the first document.
             plan: (state.revision() > 0).then(|| {
                 let holdings = Holdings::all_sets(state.document());
@@ -377,8 +378,7 @@ async fn ipvs_table_finding(state: &State) -> Option<Finding> {
 /// Returns by how many milliseconds a remote clock is ahead, given that it reported `remote_ms` for a request sent at
 /// `sent_ms`. Returns 0 if `remote_ms` falls within the round trip.
 fn clock_offset_ms(sent_ms: u64, round_trip: Duration, remote_ms: u64) -> i64 {
-    let received_ms =
-        sent_ms.saturating_add(u64::try_from(round_trip.as_millis()).unwrap_or_default());
+    let received_ms = sent_ms.saturating_add(millis(round_trip));
     match (remote_ms < sent_ms, remote_ms > received_ms) {
         (true, _) => -i64::try_from(sent_ms - remote_ms).unwrap_or(i64::MAX),
         (_, true) => i64::try_from(remote_ms - received_ms).unwrap_or(i64::MAX),

@@ -137,7 +137,7 @@ impl KernelRoutes<'_> {
 
 impl PacketRoutes for KernelRoutes<'_> {
     fn server_interfaces(&self, server: IpAddr) -> Vec<String> {
-        next_hop(server).map(|hop| self.with_virtual_devices(&hop.interface)).unwrap_or_default()
+        next_hop(server).map_or_default(|hop| self.with_virtual_devices(&hop.interface))
     }
 
     fn client_interfaces(&self, group: &Vip, vip: IpAddr) -> Vec<String> {

@@ -45,6 +45,8 @@ fn classify_bind_error(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -55,9 +57,7 @@ mod tests {
         let grpc = taken.local_addr().unwrap();
         let ports = obstacles(&Listen { grpc, lease: not_local, metrics: free, page: None });
         let [taken, not_local] = ports.as_slice() else { panic!("{ports:?}") };
-        assert!(
-            matches!(&taken.obstacle, Obstacle::Taken(Some((_, pid))) if *pid == std::process::id())
-        );
+        assert_matches!(&taken.obstacle, Obstacle::Taken(Some((_, pid))) if *pid == std::process::id());
         assert_eq!((not_local.key, &not_local.obstacle), ("listen.lease", &Obstacle::NoAddress));
     }
 }

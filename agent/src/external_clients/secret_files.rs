@@ -104,6 +104,8 @@ fn first_line(file: &str, text: &Secret) -> Result<Secret, ClientError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[tokio::test]
@@ -159,6 +161,6 @@ mod tests {
         drop(writer);
         assert_eq!(blocked, Err(secret_file_error(&file, "reading it takes more than 100ms")));
         assert_eq!(secrets.load(&file).await, Ok("sesame".into()));
-        assert!(matches!(secrets.load("/outside").await, Err(ClientError::OutsideSecrets { .. })));
+        assert_matches!(secrets.load("/outside").await, Err(ClientError::OutsideSecrets { .. }));
     }
 }

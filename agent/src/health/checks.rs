@@ -124,7 +124,7 @@ impl Checks {
             self.suspects.update(&self.scheduler);
         }
         let member = state.member(self.resources.own);
-        self.local_addresses = member.map(|member| member.addresses.clone()).unwrap_or_default();
+        self.local_addresses = member.map_or_default(|member| member.addresses.clone());
         let mut previous = std::mem::take(&mut self.probe_kinds);
         for settings in self.scheduler.settings() {
             if !self.probe_kinds.contains_key(settings) {

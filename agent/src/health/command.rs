@@ -178,6 +178,8 @@ pub(super) fn exit_to_result(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use lvsmesh_core::model::{Check, CheckKind};
 
     use std::time::Duration;
@@ -235,8 +237,8 @@ mod tests {
         assert_eq!(run(125, true).await, ProbeResult::Weighted(123));
         assert_eq!(run(128, true).await, ProbeResult::Weighted(126));
         for code in [126, 127] {
-            assert!(matches!(run(code, true).await, ProbeResult::NotRun(_)), "{code}");
-            assert!(matches!(run(code, false).await, ProbeResult::Failed(_)), "{code}");
+            assert_matches!(run(code, true).await, ProbeResult::NotRun(_), "{code}");
+            assert_matches!(run(code, false).await, ProbeResult::Failed(_), "{code}");
         }
     }
 
@@ -270,10 +272,7 @@ mod tests {
         let commands = BTreeMap::from([("own".to_owned(), vec!["/no/such/program".to_owned()])]);
         let allowed =
             AllowedPrograms::new(&Checks { commands, ..Checks::default() }, Path::new("/none"));
-        assert!(matches!(
-            allowed.probe("own", target, false, &limit).await,
-            ProbeResult::NotRun(_)
-        ));
+        assert_matches!(allowed.probe("own", target, false, &limit).await, ProbeResult::NotRun(_));
     }
 
     /// Runs a script that never ends, through a runner that sends these responses to its pings and then hangs.
@@ -308,10 +307,7 @@ mod tests {
             probe_through_runner(vec![Err("invalid request".to_owned()); 4]),
         );
         for result in [hung, hung_later] {
-            assert!(
-                matches!(&result, ProbeResult::NotRun(it) if it.contains("runner")),
-                "{result:?}"
-            );
+            assert_matches!(&result, ProbeResult::NotRun(it) if it.contains("runner"));
         }
         for result in [working, older] {
             assert_eq!(result, ProbeResult::Failed("`own`: no response within 4s".into()));

@@ -202,6 +202,8 @@ pub(super) fn error_text(error: &io::Error) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -219,12 +221,12 @@ mod tests {
             Errno::EAFNOSUPPORT,
             Errno::EMSGSIZE,
         ] {
-            assert!(matches!(classify(local_error), ProbeResult::NotRun(_)), "{local_error}");
+            assert_matches!(classify(local_error), ProbeResult::NotRun(_), "{local_error}");
         }
         for remote_error in
             [Errno::ECONNREFUSED, Errno::EHOSTUNREACH, Errno::ENETUNREACH, Errno::ETIMEDOUT]
         {
-            assert!(matches!(classify(remote_error), ProbeResult::Failed(_)), "{remote_error}");
+            assert_matches!(classify(remote_error), ProbeResult::Failed(_), "{remote_error}");
         }
     }
 

@@ -56,7 +56,7 @@ pub(crate) async fn watch_listeners(fleet: FleetHandle, hints: Hints) {
         if has_changed {
             let state = applied.borrow_and_update().state.clone();
             let own = state.member(fleet.identity.id);
-            let watched = own.map(|own| watched_ports(&state, own)).unwrap_or_default();
+            let watched = own.map_or_default(|own| watched_ports(&state, own));
             listeners = listeners.filter(|_| watched == ports);
             ports = watched;
         }

@@ -1,5 +1,6 @@
 //! Reads the latest results of a real server's health checks. The replicated state has only the changes of health.
 
+use lvsmesh_core::time::millis;
 use lvsmesh_proto::internal::v1::{LastCheck, LastChecksRequest, LastChecksResponse};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -43,7 +44,7 @@ impl ResultRequest {
             let (at, result) = check.last_result()?;
             Some(LastCheck {
                 kind: query.settings.kind.name().to_owned(),
-                age_ms: checks.now().since(*at).as_millis().try_into().unwrap_or(u64::MAX),
+                age_ms: millis(checks.now().since(*at)),
                 failure: result.clone().err(),
             })
         });

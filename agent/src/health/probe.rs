@@ -269,6 +269,8 @@ async fn discard_late_failure(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
@@ -289,7 +291,7 @@ mod tests {
             // A server that such a check had found closed could never be found healthy again.
             for address in [listener.local_addr().unwrap(), closed.local_addr().unwrap()] {
                 let result = run(&check, address, Duration::from_secs(20)).await;
-                assert!(matches!(result, ProbeResult::NotRun(_)), "{:?}: {result:?}", check.kind);
+                assert_matches!(result, ProbeResult::NotRun(_), "{:?}: {result:?}", check.kind);
             }
         }
     }

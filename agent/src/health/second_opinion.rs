@@ -126,10 +126,8 @@ mod tests {
 
     use super::*;
 
-    const LONG_TIMING: Timing = Timing {
-        head_start: Duration::from_secs(900),
-        response_timeout: Duration::from_secs(3600),
-    };
+    const LONG_TIMING: Timing =
+        Timing { head_start: Duration::from_mins(15), response_timeout: Duration::from_secs(3600) };
     const SHORT_TIMING: Timing = Timing {
         head_start: Duration::from_millis(50),
         response_timeout: Duration::from_millis(200),

@@ -53,6 +53,8 @@ impl ProbeSource {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use lvsmesh_core::model::CheckKind;
     use tokio::net::TcpListener;
 
@@ -99,6 +101,6 @@ mod tests {
             assert_eq!(from.ip().to_string(), expected, "{source}");
         }
         let missing = ProbeSource::select(&check("127.1.0.0/16"), address.ip(), &local_addresses);
-        assert!(matches!(missing, Err(reason) if reason.contains("127.1.0.0/16")));
+        assert_matches!(missing, Err(reason) if reason.contains("127.1.0.0/16"));
     }
 }

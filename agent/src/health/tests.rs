@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
@@ -356,8 +357,8 @@ fn failure_of_stalled_probe_is_discarded() {
         std::thread::sleep(Duration::from_millis(300));
         (stalled.await.unwrap(), run_probe(probe(kind, 1000)).await)
     });
-    assert!(matches!(results.0, ProbeResult::NotRun(_)), "{results:?}");
-    assert!(matches!(results.1, ProbeResult::Failed(_)), "{results:?}");
+    assert_matches!(results.0, ProbeResult::NotRun(_), "{results:?}");
+    assert_matches!(results.1, ProbeResult::Failed(_), "{results:?}");
 }
 
 /// How a fake server misbehaves after it accepts a connection.
@@ -401,10 +402,7 @@ async fn garbage_response_fails_every_protocol_check() {
             let result = Probe { kind: probe_kind, target: address.into(), timeout: probe_timeout }
                 .run()
                 .await;
-            assert!(
-                matches!(result, ProbeResult::Failed(_)),
-                "{kind:?} {misbehavior:?}: {result:?}"
-            );
+            assert_matches!(result, ProbeResult::Failed(_), "{kind:?} {misbehavior:?}: {result:?}");
             let server_task = timeout(Duration::from_secs(20), server_task).await;
             server_task.unwrap_or_else(|_| panic!("{kind:?} {misbehavior:?}: it goes on")).unwrap();
         }

@@ -39,7 +39,7 @@ impl From<Mismatch> for Reason {
 }
 
 /// How long a mismatch is reported after its last occurrence.
-const MISMATCH_RETENTION: Duration = Duration::from_secs(60);
+const MISMATCH_RETENTION: Duration = Duration::from_mins(1);
 /// Maximum number of reported (sender, reason) pairs. Further mismatches, such as forged ones, are only counted.
 const MAX_MISMATCHES: usize = 16;
 

@@ -249,6 +249,8 @@ fn decode_hex_key(text: &str) -> Option<[u8; 32]> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn sample_identity() -> Identity {
@@ -278,7 +280,7 @@ mod tests {
     fn missing_identity_hint_mentions_init_and_join() {
         let dir = tempfile::tempdir().unwrap();
         let error = Identity::load(dir.path(), "lvs-1").unwrap_err();
-        assert!(matches!(error, IdentityError::Absent { .. }));
+        assert_matches!(error, IdentityError::Absent { .. });
         let hint = error.hint().unwrap();
         assert!(hint.contains("init --fleet") && hint.contains("join ADDRESS"), "{hint}");
     }
@@ -289,7 +291,7 @@ mod tests {
         Identity::prepare_data_dir(&dir.path().join("a/b")).unwrap();
         sample_identity().store(dir.path()).unwrap();
         let error = Identity::prepare_data_dir(dir.path()).unwrap_err();
-        assert!(matches!(error, IdentityError::Present { .. }), "{error}");
+        assert_matches!(error, IdentityError::Present { .. }, "{error}");
     }
 
     #[test]
@@ -299,16 +301,16 @@ mod tests {
         sample_identity().store(dir.path()).unwrap();
 
         let error = Identity::load(dir.path(), "lvs-2").unwrap_err();
-        assert!(matches!(error, IdentityError::Renamed { .. }), "{error}");
+        assert_matches!(error, IdentityError::Renamed { .. }, "{error}");
 
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
         let error = Identity::load(dir.path(), "lvs-1").unwrap_err();
-        assert!(matches!(error, IdentityError::Exposed { mode: 0o640, .. }), "{error}");
+        assert_matches!(error, IdentityError::Exposed { mode: 0o640, .. }, "{error}");
 
         for text in ["id = 1", "id = 0\nname='a'\nfleet='f'\nlease_key_id=1\nlease_key='00'"] {
             private_file::write(&path, text).unwrap();
             let error = Identity::load(dir.path(), "lvs-1").unwrap_err();
-            assert!(matches!(error, IdentityError::Damaged { .. }), "{error}");
+            assert_matches!(error, IdentityError::Damaged { .. }, "{error}");
         }
     }
 }

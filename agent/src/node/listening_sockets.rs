@@ -31,10 +31,8 @@ impl Listeners {
         {
             return missing.clone();
         }
-        let listen_addresses = state
-            .member(node)
-            .map(|member| required_listen_addresses(state, member))
-            .unwrap_or_default();
+        let listen_addresses =
+            state.member(node).map_or_default(|member| required_listen_addresses(state, member));
         let mut sockets: BTreeMap<Protocol, Option<Vec<SocketAddr>>> = BTreeMap::new();
         let mut missing = Vec::new();
         for address in listen_addresses {

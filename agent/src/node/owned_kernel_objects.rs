@@ -409,6 +409,8 @@ impl From<Service> for ServiceKey {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn owned_objects_of_every_kind() -> Owned {
@@ -502,7 +504,7 @@ mod tests {
         for cut in [0, 1, full_len / 2, full_len - 1] {
             fs::write(&path, &text[..cut]).unwrap();
             let error = record.load().unwrap_err();
-            assert!(matches!(error, OwnedError::Damaged { .. }), "cut at {cut}: {error}");
+            assert_matches!(error, OwnedError::Damaged { .. }, "cut at {cut}: {error}");
             assert!(error.to_string().contains(path.to_str().unwrap()), "{error}");
             assert!(error.hint().contains("move"), "{}", error.hint());
         }
@@ -513,7 +515,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let record = OwnerRecord::in_data_dir(directory.path());
         fs::write(directory.path().join(FILE), r#"{"version": 2, "tunnels": []}"#).unwrap();
-        assert!(matches!(record.load(), Err(OwnedError::Newer { found: 2, .. })));
+        assert_matches!(record.load(), Err(OwnedError::Newer { found: 2, .. }));
     }
 
     #[test]

@@ -33,7 +33,7 @@ use crate::scripts::program::{KillOnDrop, build_command};
 use fifo::Fifo;
 use inputs::{Inputs, MutedServices};
 
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(1);
 /// Total time allowed for all `STOP` and `DOWN` calls when the agent stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -257,7 +257,7 @@ impl Notifier {
             && kind == "INSTANCE"
         {
             let set = self.hooks.read_director_state(|state| {
-                state.document().vip(group).map(|vip| vip.failover_set.clone()).unwrap_or_default()
+                state.document().vip(group).map_or_default(|vip| vip.failover_set.clone())
             });
             *group = config.instance(group).to_owned();
             if let Some(effective_priority) = self.hooks.effective_priority(&set) {

@@ -85,7 +85,7 @@ pub(crate) fn rotation_status(state: &State, answers: &NodeResponses) -> Option<
     let id = |pin| Pin::from(pin).to_string();
     let phase = if rotation.signs { RotationPhase::Sign } else { RotationPhase::Trust };
     Some(v1::Rotation {
-        from: state.authorities().current.as_ref().map_or_else(String::new, |ca| id(ca.pin)),
+        from: state.authorities().current.as_ref().map_or_default(|ca| id(ca.pin)),
         to: id(rotation.next.pin),
         step: phase.name().to_owned(),
         waits_for: waits_for.into_iter().filter_map(to_awaited).collect(),

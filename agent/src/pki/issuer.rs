@@ -22,9 +22,9 @@ use crate::tls::fingerprint::{Fingerprint, Pin, key_of};
 use crate::tls::peer_identity::{NODE_ID_URI_PREFIX, SERVER_NAME, role_uri};
 
 /// Validity of the CA certificate.
-const CA_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
+const CA_LIFETIME: Duration = Duration::from_hours(10 * 365 * 24);
 /// Certificates are backdated by this much to tolerate clock skew, or by a tenth of their lifetime if that is less.
-const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60 * 60);
+const MAX_CLOCK_SKEW: Duration = Duration::from_hours(1);
 
 /// Why a certificate cannot be issued.
 #[derive(Debug, thiserror::Error)]
@@ -266,6 +266,8 @@ pub(crate) fn pin_of(authority: &str) -> Option<Pin> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use x509_parser::prelude::{FromDer as _, X509Certificate};
 
     use super::*;
@@ -297,7 +299,7 @@ mod tests {
         assert!(Request::read(&der).is_ok());
         let last = der.len() - 1;
         der[last] ^= 1;
-        assert!(matches!(Request::read(&der), Err(IssueError::Request(_))));
+        assert_matches!(Request::read(&der), Err(IssueError::Request(_)));
     }
 
     #[test]

@@ -35,7 +35,7 @@ impl Pki {
         let pair_warning = strict_pair.then(|| format!("{warning}; {remedy}"));
         Ok(JoinResponse {
             warnings: pair_warning.into_iter().chain(conflicts).collect(),
-            fleet_id: applied.fleet_id().map(|id| id.to_string()).unwrap_or_default(),
+            fleet_id: applied.fleet_id().map_or_default(|id| id.to_string()),
             id: id.0,
             fleet: identity.fleet.clone(),
             lease_key: Some(LeaseKey { id: key.id, key: key.secret.to_vec() }),

@@ -305,7 +305,7 @@ async fn fetch_ca_key(
         MissingCaKey::Signer => None,
         MissingCaKey::Next(pin) => Some(pin),
     };
-    let authority = wanted.map_or_else(Vec::new, |pin| pin.bytes().to_vec());
+    let authority = wanted.map_or_default(|pin| pin.bytes().to_vec());
     let is_acceptable = |pin| {
         credentials.certificate_info().trusts(pin) && wanted.is_none_or(|wanted| wanted == pin)
     };

@@ -35,6 +35,7 @@ use lvsmesh_core::node_fault::FaultKind;
 use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::routed_vips::{self, GroupTable};
 use lvsmesh_core::state::State;
+use lvsmesh_core::time::millis;
 use lvsmesh_kernel::{Kernel, Scope, ipvs_missing};
 
 use self::found_services::FoundServices;
@@ -448,8 +449,7 @@ impl<K: Kernel> RoundRunner<K> {
         let plan = plan.as_ref();
         let remaining_actions = remaining_diff.ops.iter().map(|op| op.action.clone()).collect();
         remaining_diff.ops.retain(|op| !is_optional(&op.action));
-        let known_failures =
-            self.last_round.take().map(|last| last.logged_failures).unwrap_or_default();
+        let known_failures = self.last_round.take().map_or_default(|last| last.logged_failures);
         let refused = failures.iter().filter_map(|failure| failure.finding.clone());
         let withheld = remaining_diff
             .withheld
@@ -562,7 +562,7 @@ impl<K: Kernel> RoundRunner<K> {
     /// Adds to the report's drift count, and records the latest change with its time.
     fn count_drift(&mut self, changes: u64, latest_change: &str) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now = text::time(u64::try_from(now.as_millis()).unwrap_or_default());
+        let now = text::time(millis(now));
         self.report.drift_repaired += changes;
         self.report.last_drift = format!("{latest_change} at {now}");
         self.report.drifted = Some(Instant::now());

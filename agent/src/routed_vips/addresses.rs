@@ -249,7 +249,7 @@ impl RouteController<'_> {
             }
             let report =
                 RouteReport { group: group.clone(), route: Route { announcement, export }, reason };
-            let order_rank = self.announcers.get(&group).map(Announcer::rank).unwrap_or_default();
+            let order_rank = self.announcers.get(&group).map_or_default(Announcer::rank);
             let was_idle = idle.contains(&group);
             (group, OwnRoute { report, announced_addresses, order_rank, was_idle })
         };

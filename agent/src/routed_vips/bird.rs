@@ -66,7 +66,7 @@ fn push_line(reply: &mut Reply, line: &str) -> bool {
         line.split_at_checked(4).filter(|(code, _)| code.bytes().all(|it| it.is_ascii_digit()));
     let (code, text) = match coded {
         Some((code, rest)) => (code.to_owned(), rest.get(1..).unwrap_or_default()),
-        None => (reply.last().map(|(code, _)| code.clone()).unwrap_or_default(), line),
+        None => (reply.last().map_or_default(|(code, _)| code.clone()), line),
     };
     reply.push((code, text.trim().to_owned()));
     coded.is_some_and(|(_, rest)| !rest.starts_with('-'))

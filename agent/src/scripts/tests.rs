@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
@@ -47,7 +48,7 @@ async fn failure_report_shows_stderr_with_substituted_placeholders() {
 #[tokio::test]
 async fn notify_result_is_unknown_only_if_runner_stops_after_reading_request() {
     let (_directory, runner) = start_runner(SCRIPTS).await;
-    assert!(matches!(runner.run_notify_script("up", "MASTER", 90).await, Some(Err(_))));
+    assert_matches!(runner.run_notify_script("up", "MASTER", 90).await, Some(Err(_)));
 
     let directory = tempfile::tempdir().unwrap();
     let listener = tokio::net::UnixListener::bind(protocol::socket_path(directory.path())).unwrap();
@@ -57,7 +58,7 @@ async fn notify_result_is_unknown_only_if_runner_stops_after_reading_request() {
     });
     let runner = Runner::in_run_dir(directory.path());
     assert_eq!(runner.run_notify_script("up", "MASTER", 90).await, None);
-    assert!(matches!(runner.run_notify_script("up", "MASTER", 90).await, Some(Err(_))));
+    assert_matches!(runner.run_notify_script("up", "MASTER", 90).await, Some(Err(_)));
 }
 
 #[tokio::test]

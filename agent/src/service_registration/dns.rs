@@ -27,7 +27,7 @@ use signed_request::{PrimaryServer, RequestError, ServerError};
 
 /// Interval for republishing all records, because other clients may change them without changing the ownership records.
 /// Republishing is idempotent.
-const REPUBLISH_INTERVAL: Duration = Duration::from_secs(300);
+const REPUBLISH_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Registry client for a DNS zone.
 #[derive(Debug)]

@@ -384,6 +384,8 @@ pub(super) fn initial_state_from_members(response: JoinResponse) -> Result<State
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn sample_config(dir: &Path) -> Config {
@@ -439,7 +441,7 @@ mod tests {
     fn init_uses_the_built_in_ca_by_default() {
         let dir = tempfile::tempdir().unwrap();
         let config = sample_config(dir.path());
-        assert!(matches!(credentials(&config, false), Err(BootstrapError::Insecure)));
+        assert_matches!(credentials(&config, false), Err(BootstrapError::Insecure));
         let started = init(&Machine::from(config.clone()), "web", false).unwrap();
         let credentials = credentials(&config, false).unwrap().unwrap();
         credentials.check_fleet("web").unwrap();
@@ -466,7 +468,7 @@ mod tests {
             ..sample_config(dir.path())
         };
         let machine = Machine::from(config.clone());
-        assert!(matches!(init(&machine, "web", false), Err(BootstrapError::NoDirector)));
+        assert_matches!(init(&machine, "web", false), Err(BootstrapError::NoDirector));
         assert!(!KeyStore::exists_in(&config.data_dir));
         init(&machine, "web", true).unwrap();
     }
@@ -497,7 +499,7 @@ mod tests {
         let config = sample_config(dir.path());
         for name in ["", "Web", "web farm", &"x".repeat(64)] {
             let error = init(&Machine::from(config.clone()), name, true).unwrap_err();
-            assert!(matches!(error, BootstrapError::Fleet { .. }), "{name:?}: {error}");
+            assert_matches!(error, BootstrapError::Fleet { .. }, "{name:?}: {error}");
         }
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn choose_timing(data_dir: &Path, path: &Path, is_virtual: bool) -> O
 /// in effect. A failure is only a warning, because a member can take part with any timing.
 pub(super) fn adopt_timing(data_dir: &Path, path: &Path, keys: Option<&TimingKeys>) -> bool {
     let keys = keys.filter(|_| !config::read_table(path).is_ok_and(|it| config::sets_timing(&it)));
-    match store_timing(data_dir, &keys.map(toml_values).unwrap_or_default()) {
+    match store_timing(data_dir, &keys.map_or_default(toml_values)) {
         Ok(()) => keys.is_some(),
         Err(reason) => {
             tracing::warn!("cannot store the fleet's timing: {reason}; set `[beat]` in agent.toml");

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::model::Role;
 use lvsmesh_core::pki::join_tokens::{JoinTokens, Token};
+use lvsmesh_core::time::millis;
 use rcgen::KeyPair;
 
 use super::error::BootstrapError;
@@ -15,8 +16,8 @@ use crate::pki::key_store::{CertificateBundle, KeyStore};
 use crate::raft::initial_log::FIRST_NODE;
 
 /// Short, because a director gets the CA's key.
-const DIRECTOR_TOKEN_LIFETIME: Duration = Duration::from_secs(2 * 60 * 60);
-const REAL_SERVER_TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
+const DIRECTOR_TOKEN_LIFETIME: Duration = Duration::from_hours(2);
+const REAL_SERVER_TOKEN_LIFETIME: Duration = Duration::from_hours(24);
 const INITIAL_TOKEN_USES: u32 = 10;
 
 /// A join token that `init` creates, for adding machines to the new fleet.
@@ -53,7 +54,6 @@ pub(super) fn create_ca_and_tokens(
     let mut join_tokens = JoinTokens::default();
     join_tokens.record_key(FIRST_NODE, request.fingerprint());
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let mut invitations = Vec::new();
     for (role, lifetime) in
         [(Role::Director, DIRECTOR_TOKEN_LIFETIME), (Role::RealServer, REAL_SERVER_TOKEN_LIFETIME)]

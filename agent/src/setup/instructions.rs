@@ -21,7 +21,7 @@ pub fn instructions_after_init(
     started: &Started,
 ) -> String {
     let Started { invitations, chosen_profile, .. } = started;
-    let mut text = chosen_profile.map(timing_note).unwrap_or_default();
+    let mut text = chosen_profile.map_or_default(timing_note);
     if options.address.is_none() && machine.lacked_address() {
         text += &address_note(machine);
     }

@@ -72,7 +72,7 @@ pub(super) fn add_lost_address_problems(
         }
         let severity = if status.quorum { Severity::Trouble } else { Severity::Outage };
         let findings = lost_address_findings(name, roles, addresses, interfaces);
-        let next_step = findings.into_iter().next().map(|it| it.remedy).unwrap_or_default();
+        let next_step = findings.into_iter().next().map_or_default(|it| it.remedy);
         let topic = Topic::LostAddress { node: name.clone(), next_step };
         let line = line + ", so no other node reaches it";
         problems.push(Problem::new(severity, "lvsctl doctor --local", line).about(topic));

@@ -423,7 +423,7 @@ impl Evidence<'_> {
             let force = if is_half_of_pair { " --force" } else { "" };
             let remove = format!("lvsctl node remove {name}{force}");
             let error = self.responses.get(&member.id).and_then(|it| it.as_ref().err());
-            let message = error.map(ToString::to_string).unwrap_or_default();
+            let message = error.map_or_default(ToString::to_string);
             let (diagnosis, step) = match error.and_then(NodeError::kind) {
                 // This node cannot tell which of the two is outside the fleet. Removed voters can have a quorum too.
                 Some(PeerErrorKind::UnknownCa) => {
@@ -595,8 +595,7 @@ impl Evidence<'_> {
             ),
             false => format!("repair {name} on {list}; the fleet then recovers by itself"),
         };
-        let command =
-            nodes.first().map_or_else(String::new, |it| format!("lvsctl node describe {it}"));
+        let command = nodes.first().map_or_default(|it| format!("lvsctl node describe {it}"));
         v1::Cause {
             what,
             consequences,

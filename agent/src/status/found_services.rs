@@ -89,7 +89,7 @@ pub(super) fn set_takeover_risks(
         if master.is_none() && vip.external_priority == 0 {
             continue;
         }
-        let views = views_by_group.get(&vip.name).map(Vec::as_slice).unwrap_or_default();
+        let views = views_by_group.get(&vip.name).map_or_default(Vec::as_slice);
         vip.takeover_risk = match pending.get(&vip.name) {
             Some(service) => Some(v1::Reason {
                 kind: "checks-pending".to_owned(),

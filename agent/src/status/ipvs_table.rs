@@ -49,7 +49,7 @@ pub(crate) async fn read_table(
         true => Some(count_connections(&kernel.fleet, &mut ipvs, &listing).await),
         false => None,
     };
-    let owned = kernel.owner_record.load().map(|owned| owned.services).unwrap_or_default();
+    let owned = kernel.owner_record.load().map_or_default(|owned| owned.services);
     let (major, minor, patch) = info.version;
     let state = kernel.fleet.applied_state();
     let groups = groups_by_ipvs_service(state.document());

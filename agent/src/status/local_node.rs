@@ -11,7 +11,6 @@ mod warnings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use lvsmesh_core::command::Command;
 use lvsmesh_core::failover::SetReport;
@@ -23,6 +22,7 @@ use lvsmesh_core::node_fault;
 use lvsmesh_core::node_fault::{NodeFault, sentences};
 use lvsmesh_core::probes::HealthView;
 use lvsmesh_core::state::State;
+use lvsmesh_core::time::millis;
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use lvsmesh_proto::convert::encode_entry_at;
@@ -489,15 +489,10 @@ fn fill_local_changes(snapshot: &Snapshot, response: &mut MemberReport) {
 /// Returns the interface names that a document can use on this machine. Empty if the interfaces cannot be listed.
 fn usable_interface_names(names: &Interfaces) -> Vec<String> {
     let name = |interface: &Interface| interface.name().to_string_lossy().into_owned();
-    let existing: Vec<String> =
-        if_nameindex().map(|all| all.iter().map(name).collect()).unwrap_or_default();
+    let existing: Vec<String> = if_nameindex().map_or_default(|all| all.iter().map(name).collect());
     let usable = existing
         .iter()
         .chain(names.0.keys())
         .filter(|name| existing.iter().any(|it| it == names.local(name)));
     usable.cloned().collect()
-}
-
-fn millis(duration: Duration) -> u64 {
-    duration.as_millis().try_into().unwrap_or(u64::MAX)
 }

@@ -30,7 +30,7 @@ pub(crate) fn group_status(
         name: vip.name.clone(),
         addresses: vip.addresses.iter().map(ToString::to_string).collect(),
         // One of the forwarding directors, because an empty holder means that nobody serves the group.
-        holder: forwarding_directors(&routes).first().map(|it| it.name.clone()).unwrap_or_default(),
+        holder: forwarding_directors(&routes).first().map_or_default(|it| it.name.clone()),
         routed: Some(v1::RoutedStatus {
             directors: routes.into_iter().map(|(_, route)| route).collect(),
             ipvs_services: keys.map(|key| format_service_key(&key)).collect(),

@@ -142,14 +142,14 @@ fn real_server_problem(
         return None;
     }
     let (address, node, reason) = (server.address, server.node.clone(), server.reason.as_deref()?);
-    let prefix = node.as_ref().map(|node| format!("{node}: ")).unwrap_or_default();
-    let reason = reason.strip_prefix(&prefix).unwrap_or(reason).to_owned();
+    let prefix = node.as_ref().map_or_default(|node| format!("{node}: "));
+    let reason = reason.trim_prefix(&prefix).to_owned();
     let effect = match (server.serving, server.weight) {
         (true, 0) => TrafficEffect::NoNewConnections,
         (true, _) => TrafficEffect::KeptInService,
         (false, _) => TrafficEffect::NoTraffic,
     };
-    let name = node.as_ref().map(|node| format!(" ({node})")).unwrap_or_default();
+    let name = node.as_ref().map_or_default(|node| format!(" ({node})"));
     let line = format!("real server {address}{name} gets {} {reason}", effect.phrase());
     let command = format!("lvsctl explain {} {address}", service.name);
     let fault = RealServerFault { service: service.name.clone(), is_sorry_server, effect, reason };

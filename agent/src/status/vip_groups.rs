@@ -32,7 +32,7 @@ pub(super) fn statuses(
         let status = if vip.trial {
             super::trials::group_status(state, vip, reports, &allowed)
         } else if vip.is_routed() {
-            let services = services.get(&vip.name).map(Vec::as_slice).unwrap_or_default();
+            let services = services.get(&vip.name).map_or_default(Vec::as_slice);
             routed_vips::group_status(state, vip, services, reports.responses)
         } else {
             held_group_status(state, vip, reports, &allowed)

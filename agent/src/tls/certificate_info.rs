@@ -68,7 +68,7 @@ impl CertificateInfo {
             end_unix_ms: ca.end.saturating_mul(1000),
         };
         v1::NodeCertificate {
-            authority: self.authority.map_or_else(String::new, |pin| pin.to_string()),
+            authority: self.authority.map_or_default(|pin| pin.to_string()),
             end_unix_ms: self.end.saturating_mul(1000),
             trusts: self.trusts.iter().map(authority).collect(),
             ..v1::NodeCertificate::default()

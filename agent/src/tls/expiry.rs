@@ -200,7 +200,7 @@ mod tests {
         let ca = certificate(1, 3650);
         let finding = |from: u64, until: u64, today: u64| {
             let expiry = Expiry::earliest(&[&certificate(from, until), &ca], &[&ca]);
-            expiry.finding(day(today), true).map(|it| it.to_string()).unwrap_or_default()
+            expiry.finding(day(today), true).map_or_default(|it| it.to_string())
         };
         assert_eq!(finding(3600, 3630, 3601), "");
         // The node's certificate outlives the CA, or is renewed every few days.

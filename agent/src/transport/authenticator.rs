@@ -142,7 +142,7 @@ impl Service<Request<Body>> for PeerChannel {
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let (authenticator, expected) = (self.authenticator.clone(), self.expected_node);
-        if let Some(view) = authenticator.as_ref().map(Authenticator::fleet_view) {
+        if let Some(view) = authenticator.as_ref().map(Authenticator::known_members) {
             let headers = request.headers_mut();
             write_identity_headers(&view, headers);
             headers.insert(EPOCH_HEADER, view.epoch.into());

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::rate_limit::source_key;
 
 /// Maximum lifetime of a connection whose caller has shown no credentials.
-pub(crate) const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(60);
+pub(crate) const ANONYMOUS_LIFETIME: Duration = Duration::from_mins(1);
 
 #[derive(Debug)]
 pub(crate) struct ConnectionSlots {

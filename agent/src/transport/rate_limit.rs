@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 /// Maximum number of failed or pending attempts from one source within [`WINDOW`].
 const MAX_ATTEMPTS: usize = 10;
-const WINDOW: Duration = Duration::from_secs(60);
+const WINDOW: Duration = Duration::from_mins(1);
 /// Maximum number of sources tracked separately. More at once indicates an attack, so further sources share one bucket.
 const MAX_SOURCES: usize = 1024;
 

@@ -23,9 +23,9 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use crate::node::private_file;
 
 /// Validity of the self-signed certificate. Browsers accept at most 825 days.
-const LIFETIME: Duration = Duration::from_secs(800 * 24 * 60 * 60);
+const LIFETIME: Duration = Duration::from_hours(800 * 24);
 /// The self-signed certificate is replaced when less validity than this remains.
-const RENEWAL_MARGIN: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+const RENEWAL_MARGIN: Duration = Duration::from_hours(30 * 24);
 /// Interval for rereading the files, which another program may renew.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -203,7 +203,7 @@ fn generate_self_signed(
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let now = SystemTime::now();
-    params.not_before = (now - Duration::from_secs(3600)).into();
+    params.not_before = (now - Duration::from_hours(1)).into();
     params.not_after = (now + LIFETIME).into();
     let cert = params.self_signed(&key).map_err(CertificateError::Make)?.pem();
     let key = key.serialize_pem();

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use lvsmesh_core::time::millis;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::Request;
@@ -17,7 +18,7 @@ use crate::tls::peer_identity::Caller;
 
 /// Session lifetime for a caller without a certificate, which is root on a fleet node. It is short because such a
 /// session cannot be revoked.
-const LOCAL_SESSION_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
+const LOCAL_SESSION_LIFETIME: Duration = Duration::from_hours(24);
 
 pub(crate) async fn create_login_link(
     ui: &WebUi,
@@ -29,7 +30,7 @@ pub(crate) async fn create_login_link(
         name if name.is_empty() => find_ui_node(ui).await?,
         name => name,
     };
-    let key = session.key.map(Vec::from).unwrap_or_default();
+    let key = session.key.map_or_default(Vec::from);
     let end_unix_ms = session.end_ms;
     ui.fleet
         .call_node(
@@ -50,8 +51,7 @@ fn session_for_caller(request: &Request<v1::OpenPageRequest>, context: &CallCont
     let message = request.get_ref();
     let speaks_for_others =
         request.extensions().get::<Caller>().is_some_and(Caller::speaks_for_others);
-    let local_expiry_ms =
-        unix_ms() + u64::try_from(LOCAL_SESSION_LIFETIME.as_millis()).unwrap_or_default();
+    let local_expiry_ms = unix_ms() + millis(LOCAL_SESSION_LIFETIME);
     if context.forwarded && speaks_for_others {
         let key = message.key.as_slice().try_into().ok();
         let end_ms = if key.is_some() {

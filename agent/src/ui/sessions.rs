@@ -19,7 +19,7 @@ use crate::node::private_file;
 use crate::tls::fingerprint::Fingerprint;
 
 /// Validity of a login link.
-pub(crate) const LOGIN_TOKEN_LIFETIME: Duration = Duration::from_secs(600);
+pub(crate) const LOGIN_TOKEN_LIFETIME: Duration = Duration::from_mins(10);
 /// Maximum number of unused login tokens. Legitimate use stays far below this.
 const MAX_LOGIN_TOKENS: usize = 100;
 const MAX_COOKIE_LEN: usize = 1000;
@@ -144,7 +144,7 @@ impl Sessions {
     /// Returns the signed cookie value for `session`.
     #[must_use]
     pub(crate) fn sign_cookie(&self, session: &Session) -> String {
-        let key = session.key.map_or_else(String::new, |key| HEXLOWER.encode(&key));
+        let key = session.key.map_or_default(|key| HEXLOWER.encode(&key));
         let payload = format!("{}\n{key}\n{}", session.end_ms, session.name);
         let tag = self.cookie_hmac(payload.as_bytes()).finalize().into_bytes();
         format!("{}.{}", BASE64URL_NOPAD.encode(payload.as_bytes()), BASE64URL_NOPAD.encode(&tag))

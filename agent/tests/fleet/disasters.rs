@@ -15,7 +15,7 @@ use crate::{apply_request, error_reason, node_revisions};
 async fn run_command(agent: &Agent, arguments: &[&str]) -> (bool, String) {
     let output = agent.command(arguments).output().await.unwrap();
     let combined = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8_lossy(&combined).into_owned())
+    (output.status.success(), String::from_utf8_lossy_owned(combined))
 }
 
 #[tokio::test(flavor = "multi_thread")]

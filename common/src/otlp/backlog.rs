@@ -19,11 +19,11 @@ const MAX_BYTES: u32 = 4 << 20;
 const MIN_BACKOFF: Duration = Duration::from_millis(200);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Limit of the delay that a receiver can request.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
+const MAX_RETRY_AFTER: Duration = Duration::from_mins(5);
 /// Delays in milliseconds before the last retries, when the process is about to exit.
 const CLOSING_DELAYS_MS: [u64; 3] = [50, 100, 200];
 /// A kind of problem is reported again only after it has been absent for this long.
-const QUIET_PERIOD: Duration = Duration::from_secs(600);
+const QUIET_PERIOD: Duration = Duration::from_mins(10);
 const MAX_REASON_CHARS: usize = 200;
 
 /// By signal. Global, because a process has one set of exporters.

@@ -253,6 +253,8 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tonic_types::ErrorDetails;
 
     use super::*;
@@ -270,7 +272,7 @@ mod tests {
         assert_eq!([502, 504].map(|status| retry(status, "soon")), [Retry::WithBackoff; 2]);
         assert_eq!([400, 401, 500].map(|status| retry(status, "10")), [Retry::Never; 3]);
         let date = httpdate::fmt_http_date(SystemTime::now() + 100 * DELAY);
-        assert!(matches!(retry(503, &date), Retry::After(delay) if delay > DELAY));
+        assert_matches!(retry(503, &date), Retry::After(delay) if delay > DELAY);
     }
 
     #[test]
@@ -304,7 +306,7 @@ mod tests {
             );
             grpc_failure(&Status::internal(message)).retry
         };
-        assert!(matches!(retry("502 Bad Gateway"), Retry::WithBackoff));
-        assert!(matches!(retry("404 Not Found"), Retry::Never));
+        assert_matches!(retry("502 Bad Gateway"), Retry::WithBackoff);
+        assert_matches!(retry("404 Not Found"), Retry::Never);
     }
 }

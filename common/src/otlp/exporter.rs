@@ -73,7 +73,7 @@ impl Exports {
         endpoint: &Endpoint,
     ) -> Result<PeriodicReader<impl PushMetricExporter + use<>>, SetupError> {
         let exporter = self.start(endpoint, Signal::Metrics)?;
-        let interval = self.environment.metric_interval().unwrap_or(Duration::from_secs(60));
+        let interval = self.environment.metric_interval().unwrap_or(Duration::from_mins(1));
         Ok(PeriodicReader::builder(exporter).with_interval(interval).build())
     }
 

@@ -114,7 +114,7 @@ fn writable_acl_entries(path: &Path) -> Vec<(u16, u32)> {
 
 fn has_untrusted_member(gid: u32, trusted: &[u32]) -> bool {
     let group = Group::from_gid(Gid::from_raw(gid)).ok().flatten();
-    let listed = group.map(|group| group.mem).unwrap_or_default();
+    let listed = group.map_or_default(|group| group.mem);
     let listed = listed.iter().filter_map(|name| Some(User::from_name(name).ok()??.uid.as_raw()));
     let passwd = fs::read_to_string("/etc/passwd").unwrap_or_default();
     listed.chain(uids_with_primary_group(&passwd, gid)).any(|uid| !trusted.contains(&uid))

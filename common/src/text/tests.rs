@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use lvsmesh_core::document::Value;
 
 use super::*;
@@ -180,6 +182,6 @@ fn aliases_may_expand_to_exactly_the_limits() {
 fn input_of_128_mib_is_the_largest_that_is_read() {
     // NULs are rejected before the text is normalized, which keeps the test short.
     let read = |length: u64| read_text(io::repeat(0).take(length)).map(drop);
-    assert!(matches!(read(128 << 20), Err(Unreadable::Binary(1))));
-    assert!(matches!(read((128 << 20) + 1), Err(Unreadable::Long)));
+    assert_matches!(read(128 << 20), Err(Unreadable::Binary(1)));
+    assert_matches!(read((128 << 20) + 1), Err(Unreadable::Long));
 }

@@ -20,6 +20,7 @@ use crate::kernel_target::explain;
 use crate::model::text;
 use crate::state::{PendingChange, State};
 use crate::time::Mono;
+use crate::time::millis;
 use crate::verdict::service_health::{Facts, Level, Reason};
 
 /// How long a service may fail before an early rollback. After a change, real servers need time to configure their
@@ -27,7 +28,7 @@ use crate::verdict::service_health::{Facts, Level, Reason};
 pub const GRACE: Duration = Duration::from_secs(10);
 
 /// Minimum and maximum interval at which the leader writes the time left until rollback to the Raft log.
-const CHECKPOINT_INTERVAL_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
+const CHECKPOINT_INTERVAL_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_mins(1)];
 
 /// A node's local timer for the automatic rollback of an unconfirmed change.
 #[derive(Clone, Debug, Default)]
@@ -72,7 +73,7 @@ impl Countdown {
         }
         let [min_interval, max_interval] = CHECKPOINT_INTERVAL_RANGE;
         (elapsed >= (timeout / 20).clamp(min_interval, max_interval))
-            .then(|| CountdownAction::Say(u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX)))
+            .then(|| CountdownAction::Say(millis(remaining)))
     }
 }
 

@@ -39,7 +39,7 @@ pub fn undone_changes(
         return Some(Vec::new());
     }
 
-    let original = leaves(&state.get_revision(base).map(|it| it.document).unwrap_or_default());
+    let original = leaves(&state.get_revision(base).map_or_default(|it| it.document));
     let current = leaves(state.declared_document());
     let file = leaves(file);
     let mut replaced: BTreeSet<&Vec<String>> = original.keys().chain(current.keys()).collect();

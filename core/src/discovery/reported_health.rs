@@ -14,7 +14,7 @@ pub fn last_reported_unhealthy(
     reported: &BTreeSet<SocketAddr>,
     last: Option<&Discovered>,
 ) -> BTreeSet<SocketAddr> {
-    let mut unhealthy = last.map(|last| last.unhealthy.clone()).unwrap_or_default();
+    let mut unhealthy = last.map_or_default(|last| last.unhealthy.clone());
     for server in listed {
         unhealthy.remove(&server.socket_addr());
     }

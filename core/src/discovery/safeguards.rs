@@ -18,13 +18,13 @@ use crate::time::Mono;
 const FLAP_THRESHOLD: usize = 3;
 
 /// How long a disappearance is remembered, in addition to [`STABLE_PERIOD`].
-const FLAP_WINDOW: Duration = Duration::from_secs(60);
+const FLAP_WINDOW: Duration = Duration::from_mins(1);
 
 /// How long a flapping real server must be present before it gets new connections.
 const STABLE_PERIOD: Duration = Duration::from_secs(30);
 
 /// Maximum time for which removed real servers wait for their replacements.
-const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(120);
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Interval for re-evaluating whether the replacements can serve.
 const REPLACEMENT_RECHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -128,7 +128,7 @@ impl Safeguards {
         let mut reevaluate_by =
             |at: Mono| reevaluate_at = Some(reevaluate_at.map_or(at, |other: Mono| other.min(at)));
         let mut flapping = Vec::new();
-        let mut inherited = last.map(|last| last.inherited.clone()).unwrap_or_default();
+        let mut inherited = last.map_or_default(|last| last.inherited.clone());
         let listed = match next.status {
             SourceStatus::Synced => Some(std::mem::take(&mut next.real_servers)),
             SourceStatus::Stale(_) | SourceStatus::Lost(_) => {

@@ -7,7 +7,7 @@ use super::finding::{Check, Finding};
 /// Clock offset in milliseconds at which logs become hard to correlate. Certificates and tokens tolerate much more.
 const OFFSET_THRESHOLD_MS: i64 = 2000;
 /// Maximum age at which an external change to managed kernel state is still reported.
-const MAX_DRIFT_AGE: Duration = Duration::from_secs(600);
+const MAX_DRIFT_AGE: Duration = Duration::from_mins(10);
 
 /// The offset of another member's clock from this machine's.
 #[derive(Clone, Debug, PartialEq, Eq)]

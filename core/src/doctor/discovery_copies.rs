@@ -13,7 +13,7 @@ use crate::model::RealServer;
 use crate::time::Mono;
 
 /// Time that configuration management gets to update all directors.
-const GRACE_PERIOD: Duration = Duration::from_secs(60);
+const GRACE_PERIOD: Duration = Duration::from_mins(1);
 
 /// Maximum number of findings. More would hide the node's other warnings.
 const MAX_FINDINGS: usize = 8;

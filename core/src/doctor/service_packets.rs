@@ -152,7 +152,7 @@ impl<'a> ServicePackets<'a> {
 
     fn client_interfaces(&self, listener: &Listener) -> Vec<String> {
         let group = self.document.vip(&listener.service.vip);
-        group.map(|group| self.routes.client_interfaces(group, listener.vip)).unwrap_or_default()
+        group.map_or_default(|group| self.routes.client_interfaces(group, listener.vip))
     }
 
     /// Returns the fate of `packet`, which is certain only if it is the same for all interfaces.

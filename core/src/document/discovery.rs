@@ -66,10 +66,10 @@ pub(crate) const PUSH_SOURCE: Object = Object { name: "PushSource", planned: &[]
 ] };
 
 /// Valid delays before accepting a discovery result that shrinks the pool by more than half.
-const HOLD_BACK_DELAY: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3600);
+const HOLD_BACK_DELAY: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_hours(1);
 
 /// Valid times for which a real server keeps its connections after it disappears from discovery.
-const DRAIN_TIMEOUT: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(24 * 3600);
+const DRAIN_TIMEOUT: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_hours(24);
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Option<(Discovery, Guard)> {
     let path = at.path.clone();

@@ -36,7 +36,7 @@ pub(crate) const FAILBACK: Keywords<&'static str> =
 /// Valid times for which a preferred director must stay eligible before `failback: delayed` moves the VIPs to it.
 /// Eligibility is checked twice a second.
 pub(super) const FAILBACK_DELAY: RangeInclusive<Duration> =
-    Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
+    Duration::from_secs(1)..=Duration::from_hours(24);
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Fleet {
     let mut map = Map::open(at, &FLEET, faults);
@@ -91,7 +91,7 @@ pub(super) fn validate(fleet: &Fleet, findings: &mut Findings) {
 pub(super) fn diff(old: &Fleet, new: &Fleet, difference: &mut Difference) {
     SETTINGS.diff_bound_keys("", old, new, difference);
     difference.compare_field("failback", old.failback.name(), new.failback.name());
-    let delay = |fleet: &Fleet| fleet.failback.delay().map_or_else(String::new, text::duration);
+    let delay = |fleet: &Fleet| fleet.failback.delay().map_or_default(text::duration);
     difference.compare_field("failback_delay", delay(old), delay(new));
     ipvs::diff(&old.ipvs, &new.ipvs, difference);
     notifications::diff(&old.notifications, &new.notifications, difference);

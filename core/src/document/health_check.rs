@@ -117,11 +117,11 @@ const KIND_SPECIFIC_KEYS: [(&str, KindPredicate); 23] = [
 ];
 
 /// Valid timeouts of a probe.
-pub const TIMEOUT: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(60);
+pub const TIMEOUT: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_mins(1);
 
 /// Valid delays between a failed probe and its retry.
 pub const RETRY_DELAY: RangeInclusive<Duration> =
-    Duration::from_millis(10)..=Duration::from_secs(3600);
+    Duration::from_millis(10)..=Duration::from_hours(1);
 
 /// Valid numbers of retries after a failed probe.
 pub const RETRIES: RangeInclusive<u64> = 0..=100;
@@ -306,7 +306,7 @@ pub(super) fn diff(old: &Check, new: &Check, difference: &mut Difference) {
     SETTINGS.diff_keys("check.", "port", (old, new), difference);
     difference.compare_field("check.only", format_list(&old.only), format_list(&new.only));
     SETTINGS.diff_keys("check.", "through by", (old, new), difference);
-    let network = |check: &Check| check.source.map(|it| it.to_string()).unwrap_or_default();
+    let network = |check: &Check| check.source.map_or_default(|it| it.to_string());
     difference.compare_field("check.source", network(old), network(new));
     difference.compare_field("check.fwmark", old.fwmark.unwrap_or(0), new.fwmark.unwrap_or(0));
     let keys = "interval timeout delay_before_retry retries rise host";

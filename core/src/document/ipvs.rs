@@ -72,7 +72,7 @@ pub(crate) const PROFILE: Keywords<SysctlProfile> =
 
 /// Valid IPVS timeouts, in whole seconds. The maximum is ipvsadm's.
 pub const IPVS_TIMEOUT: RangeInclusive<Duration> =
-    Duration::from_secs(1)..=Duration::from_secs(31 * 24 * 3600);
+    Duration::from_secs(1)..=Duration::from_hours(31 * 24);
 
 /// Valid IDs of the IPVS sync daemon.
 pub(super) const SYNC_ID: RangeInclusive<u64> = 0..=255;
@@ -219,7 +219,7 @@ pub(super) fn reject_backup_only(ipvs: &Ipvs, cause: &str, findings: &mut Findin
 
 pub(super) fn diff(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
     TIMEOUT_SETTINGS.diff_bound_keys("ipvs.timeouts.", &old.timeouts, &new.timeouts, difference);
-    let sync = |ipvs: &Ipvs| ipvs.sync.as_ref().map(describe_sync).unwrap_or_default();
+    let sync = |ipvs: &Ipvs| ipvs.sync.as_ref().map_or_default(describe_sync);
     difference.compare_by("ipvs.sync", old, new, sync);
     // The history is rebuilt from the log, and must keep the text of revisions in which an unset profile was `kernel`.
     let profiles = [old.sysctls.profile, new.sysctls.profile];
@@ -235,8 +235,7 @@ pub(super) fn diff(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
     difference.compare_field("ipvs.sysctls.profile", old_profile, new_profile);
     let names = old.sysctls.values.keys().chain(new.sysctls.values.keys()).collect::<BTreeSet<_>>();
     for name in names {
-        let value =
-            |ipvs: &Ipvs| ipvs.sysctls.values.get(name).map(i64::to_string).unwrap_or_default();
+        let value = |ipvs: &Ipvs| ipvs.sysctls.values.get(name).map_or_default(i64::to_string);
         difference.compare_field(&format!("ipvs.sysctls.{name}"), value(old), value(new));
     }
     difference.compare_field("ipvs.connections", old.connections.name(), new.connections.name());
@@ -246,7 +245,7 @@ pub(super) fn diff(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
 
 fn describe_sync(sync: &Sync) -> String {
     let Sync { interface, id, group, port, ttl, maxlen } = sync;
-    let maxlen = maxlen.map(|maxlen| format!(" maxlen {maxlen}")).unwrap_or_default();
+    let maxlen = maxlen.map_or_default(|maxlen| format!(" maxlen {maxlen}"));
     format!("{interface} id {id} to {group} port {port} ttl {ttl}{maxlen}")
 }
 

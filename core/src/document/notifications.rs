@@ -54,7 +54,7 @@ pub(crate) const WEBHOOK: Object = Object { name: "Webhook", planned: &[], keys:
     keys::KEY_FILE,
 ] };
 
-const SMTP_TIMEOUT: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(300);
+const SMTP_TIMEOUT: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_mins(5);
 
 const RECIPIENT_COUNT: RangeInclusive<usize> = 1..=50;
 
@@ -282,9 +282,8 @@ pub(super) fn diff(old: &Notifications, new: &Notifications, difference: &mut Di
             SETTINGS.diff_keys("notifications.mail.", keys, (old, new), difference);
         }
         (old, new) => {
-            let to = |mail: &Option<Mail>| {
-                mail.as_ref().map_or_else(String::new, |mail| format_list(&mail.to))
-            };
+            let to =
+                |mail: &Option<Mail>| mail.as_ref().map_or_default(|mail| format_list(&mail.to));
             difference.compare_field("notifications.mail to", to(old), to(new));
         }
     }

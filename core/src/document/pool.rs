@@ -51,7 +51,7 @@ settings! {
 }
 
 /// Valid slow start durations. The minimum leaves time to commit each of the ten weight increases through Raft.
-const SLOW_START: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3600);
+const SLOW_START: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_hours(1);
 
 /// Valid values of `min_healthy`, the number of real servers that health checks never remove.
 pub(super) const MIN_HEALTHY: RangeInclusive<u64> = 0..=65_535;

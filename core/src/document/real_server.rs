@@ -136,9 +136,8 @@ pub(super) fn diff(old: &[RealServer], new: &[RealServer], difference: &mut Diff
             ] {
                 difference.compare_field(&name(key), old, new);
             }
-            let method = |server: &RealServer| {
-                server.forwarding.map(forwarding::describe).unwrap_or_default()
-            };
+            let method =
+                |server: &RealServer| server.forwarding.map_or_default(forwarding::describe);
             difference.compare_field(&name("forwarding"), method(previous), method(server));
         }
     }

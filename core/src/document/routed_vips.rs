@@ -30,7 +30,7 @@ settings! {
 
 enum_fields!(Unserved);
 
-const WARM_UP: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3600);
+const WARM_UP: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_hours(1);
 
 /// Valid numbers of addresses in a routed group. Each address is renewed once a second.
 pub(super) const ADDRESS_COUNT: RangeInclusive<usize> = 1..=200;

@@ -54,7 +54,7 @@ const REGISTRY_COUNT: RangeInclusive<usize> = 0..=16;
 
 /// Valid TTLs of published entries. With a shorter TTL, entries would expire during a leader change, before the new
 /// leader renews them.
-const TTL: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_secs(3600);
+const TTL: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_hours(1);
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Publication {
     let path = at.path.clone();

@@ -108,7 +108,7 @@ pub const GARP_REPEAT: RangeInclusive<u64> = 1..=100;
 
 /// Valid intervals between periodic gratuitous ARP announcements, unless they are disabled.
 pub const GARP_REFRESH: RangeInclusive<Duration> =
-    Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
+    Duration::from_secs(1)..=Duration::from_hours(24);
 
 /// Valid minimum gaps between two announcements on one interface.
 pub const GARP_INTERVAL: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(1);

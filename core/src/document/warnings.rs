@@ -400,6 +400,8 @@ fn unkept_services(document: &Document) -> Vec<&Service> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::document::{Value, decode};
     use crate::model::{Fleet, Ipvs, Pool, RealServer, Sorry, Sync, Vip};
@@ -638,7 +640,7 @@ mod tests {
         document.fleet.no_quorum = NoQuorum::Sticky;
         assert_eq!(advice_on_change(&Document::default(), &document).len(), 3);
         let again = advice_on_change(&document, &document);
-        assert!(matches!(&again[..], [line] if line.contains("`mail` prefers lvs-2")), "{again:?}");
+        assert_matches!(&again[..], [line] if line.contains("`mail` prefers lvs-2"), "{again:?}");
     }
 
     #[test]

@@ -8,11 +8,12 @@ use std::time::Duration;
 use super::leader_observation::Fact;
 use crate::model::{NodeId, SetName};
 use crate::time::Mono;
+use crate::time::millis;
 
 /// Time without a response after which the leader reports a node as unreachable.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time that a newly joined node has to start its agent.
-const FIRST_START_TIMEOUT: Duration = Duration::from_secs(300);
+const FIRST_START_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Time without a holder after which the VIPs are reported as lost.
 pub(super) const NO_HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -93,7 +94,7 @@ impl NodeMonitor {
         if let Some((since, since_ms)) = self.leaderless_since.take() {
             let duration = sample.now.since(since);
             if duration >= self.election_grace {
-                let span_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+                let span_ms = millis(duration);
                 facts.push(Fact::Regained { since_ms, span_ms });
             }
         }

@@ -9,9 +9,10 @@ use std::time::Duration;
 use super::node_monitor::NO_HOLDER_TIMEOUT;
 use crate::model::{SetName, text};
 use crate::time::Mono;
+use crate::time::millis;
 
 /// Time within which a new holder asks about the outage that it has ended. Slow commits and queries can delay it.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(60);
+const QUESTION_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// What one sample shows of a failover set.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +47,7 @@ impl Outage {
         let Some(Self { length, missing_voters }) = outage else {
             return "it is unknown when the outage began".to_owned();
         };
-        let length_ms = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
+        let length_ms = millis(*length);
         let start =
             format!("the outage began at {}", text::time(unix_ms.saturating_sub(length_ms)));
         match Vec::from_iter(missing_voters.iter().map(String::as_str)).as_slice() {

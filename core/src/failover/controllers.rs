@@ -55,10 +55,7 @@ impl Controllers {
     /// Copies the results of the last step into this node's report.
     pub fn update_report(&self, own: &mut NodeView) {
         let flags = |set: &SetName| {
-            self.0
-                .get(set)
-                .map(|(_, it)| (it.posture.is_lowered(), it.is_outdated))
-                .unwrap_or_default()
+            self.0.get(set).map_or_default(|(_, it)| (it.posture.is_lowered(), it.is_outdated))
         };
         (own.lowered, _) = flags(&SetName::DEFAULT);
         for (set, report) in &mut own.sets {

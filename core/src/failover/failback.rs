@@ -20,7 +20,7 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum time between two polls for a director to count as continuously eligible.
 pub(crate) const MAX_POLL_GAP: Duration = Duration::from_secs(5);
 /// A failback counts as failed if the VIPs return to the same holder within this time.
-pub(crate) const FLAP_WINDOW: Duration = Duration::from_secs(60);
+pub(crate) const FLAP_WINDOW: Duration = Duration::from_mins(1);
 /// Backoff after the first failed failback. Doubles after each further failure.
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_secs(10);
 /// Maximum backoff after failed failbacks.

@@ -17,9 +17,9 @@ pub const MAX_REPORTED_ADDRESSES: usize = 128;
 /// Maximum number of those that no pool lists.
 const MAX_UNLISTED: usize = 16;
 /// How long the machine must have had an address that no pool lists.
-const MIN_UNLISTED_AGE: Duration = Duration::from_secs(60);
+const MIN_UNLISTED_AGE: Duration = Duration::from_mins(1);
 /// Minimum time from one report to the next, if that changes no address that a pool lists.
-const UNLISTED_INTERVAL: Duration = Duration::from_secs(600);
+const UNLISTED_INTERVAL: Duration = Duration::from_mins(10);
 
 /// One node's memory of its addresses and reports.
 #[derive(Debug, Default)]

@@ -44,7 +44,7 @@ pub fn advertisement_sysctls(interface: &str) -> [Sysctl; 2] {
 
 /// Returns the interface if `name` is its `accept_ra`.
 fn interface_of(name: &Sysctl) -> Option<&str> {
-    name.0.strip_prefix("net/ipv6/conf/")?.strip_suffix("/accept_ra")
+    name.0.strip_circumfix("net/ipv6/conf/", "/accept_ra")
 }
 
 pub(super) fn is_accept_ra(name: &Sysctl) -> bool {

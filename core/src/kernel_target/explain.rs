@@ -145,8 +145,7 @@ pub fn explain(state: &State) -> Vec<ServiceView> {
                 real_servers: listing.finish(state, pool),
             });
         let mut pool_views = pool_views.collect::<Vec<_>>().into_iter();
-        let real_servers =
-            pool_views.next().map(|primary| primary.real_servers).unwrap_or_default();
+        let real_servers = pool_views.next().map_or_default(|primary| primary.real_servers);
         views.push(ServiceView {
             name: service.name.clone(),
             vip: vip.name.clone(),

@@ -92,7 +92,7 @@ impl IncrementalPlanner {
     /// next update to clone the plan.
     #[must_use]
     pub fn plan(&self) -> Arc<NodePlan> {
-        self.cached.as_ref().map(|cached| Arc::clone(&cached.plan)).unwrap_or_default()
+        self.cached.as_ref().map_or_default(|cached| Arc::clone(&cached.plan))
     }
 
     /// Updates the plan to match `state` and `holdings`, and returns what changed.
@@ -461,6 +461,7 @@ impl ManagedRealServers {
 
 fn ipvs_keys(state: &State, service: &Service) -> Vec<ServiceKey> {
     let vip = state.document().vip(&service.vip);
-    vip.map(|vip| service.served(vip).map(|address| service_key(service, address)).collect())
-        .unwrap_or_default()
+    vip.map_or_default(|vip| {
+        service.served(vip).map(|address| service_key(service, address)).collect()
+    })
 }

@@ -172,7 +172,7 @@ pub fn desired_service_table(
 pub fn service_keys_by_name(state: &State, service: &str) -> Vec<ServiceKey> {
     let found = find_service(state, service)
         .and_then(|(_, service)| Some((service, state.document().vip(&service.vip)?)));
-    found.map_or_else(Vec::new, |(service, vip)| service_keys(service, vip))
+    found.map_or_default(|(service, vip)| service_keys(service, vip))
 }
 
 /// Maps each IPVS key to the name of its service.
@@ -255,7 +255,7 @@ fn explain_real_server(
 /// Formats a drain, for example `drained by operator/ann at 2026-03-01T12:00:00Z: new kernel`.
 fn describe_drain(drain: &Drain, service: Option<&str>) -> String {
     let Drain { author, unix_ms, message, .. } = drain;
-    let scope = service.map_or_else(String::new, |service| format!(" only for service {service}"));
+    let scope = service.map_or_default(|service| format!(" only for service {service}"));
     let message_suffix = if message.is_empty() { String::new() } else { format!(": {message}") };
     format!("{}{scope} by {author} at {}{message_suffix}", drain.participle(), text::time(*unix_ms))
 }
@@ -328,7 +328,7 @@ fn down_since_suffix(state: &State, matches_event: impl Fn(&Event) -> bool) -> S
     let down_event =
         events.find(|event| event.kind == Kind::RealServerDown && matches_event(event));
     let down_event = down_event.filter(|event| event.unix_ms > 0);
-    down_event.map_or_else(String::new, |event| format!(", since {}", text::time(event.unix_ms)))
+    down_event.map_or_default(|event| format!(", since {}", text::time(event.unix_ms)))
 }
 
 /// Formats a health check's kind and, unless only directors run it, where it runs: `tcp by its agent`.

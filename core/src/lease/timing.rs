@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use crate::model::keyword_enum;
+use crate::time::millis;
 
 /// The longest promise that a voter makes. A restarted voter without a promise record waits this long before it votes.
 pub(crate) const PROMISE_MAX: Duration = Duration::from_millis(2000);
@@ -169,7 +170,7 @@ impl Span {
 }
 
 fn truncate_to_millis(duration: Duration) -> Duration {
-    Duration::from_millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
+    Duration::from_millis(millis(duration))
 }
 
 /// Limits of the adaptive profile, in which the holder adjusts the promise duration to how late its renewals are.
@@ -188,7 +189,7 @@ impl Adaptive {
     pub const WIDEST: Self = Self {
         floor: Duration::from_millis(100),
         ceiling: PROMISE_MAX,
-        quiet: Duration::from_secs(600),
+        quiet: Duration::from_mins(10),
     };
 
     /// The range of [`Timing::grows_under_load`]: from the default profile's promise, three steps up. The low ceiling

@@ -53,7 +53,7 @@ pub struct Guard {
 
 impl Default for Guard {
     fn default() -> Self {
-        Self { hold_back: Duration::from_secs(30), drain: Duration::from_secs(300) }
+        Self { hold_back: Duration::from_secs(30), drain: Duration::from_mins(5) }
     }
 }
 

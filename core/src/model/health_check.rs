@@ -109,7 +109,7 @@ impl Check {
                 && label.trim_matches('-') == label
                 && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
         };
-        let mut labels = host.strip_suffix('.').unwrap_or(host).rsplit('.').peekable();
+        let mut labels = host.trim_suffix('.').rsplit('.').peekable();
         let ends_in_number = labels.peek().is_some_and(|it| it.chars().all(|c| c.is_ascii_digit()));
         host.parse::<IpAddr>().is_ok()
             || (host.len() <= 253 && !ends_in_number && labels.all(is_valid_label))

@@ -24,7 +24,7 @@ impl BatchTiming {
     pub const MAIL: Self = Self {
         quiet: Duration::from_secs(10),
         longest: Duration::from_secs(30),
-        apart: Duration::from_secs(60),
+        apart: Duration::from_mins(1),
     };
 
     /// Timing for webhooks, whose receivers can handle more frequent messages.
@@ -40,7 +40,7 @@ impl BatchTiming {
 
 /// Delay after the first failure. Doubles with each further failure.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
-const MAX_BACKOFF: Duration = Duration::from_secs(300);
+const MAX_BACKOFF: Duration = Duration::from_mins(5);
 
 /// Number of failed attempts after which a message goes only to the recipients that accept it.
 const ATTEMPTS_FOR_ALL_RECIPIENTS: u32 = 2;

@@ -16,7 +16,7 @@ use crate::time::Mono;
 const REPORT_DELAY: Duration = Duration::from_secs(15);
 
 /// The same for an agent that has seen neither since its start, because the other machines may still be booting.
-const STARTUP_DELAY: Duration = Duration::from_secs(60);
+const STARTUP_DELAY: Duration = Duration::from_mins(1);
 
 /// What one director sees at one time.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -139,8 +139,7 @@ impl Authorities {
         match (step, &mut self.rotation) {
             (RotationStep::Begin { .. }, Some(rotation)) if rotation.signs => {}
             (RotationStep::Begin { current, next, author, unix_ms }, in_progress) => {
-                let without =
-                    in_progress.take().map(|in_progress| in_progress.without).unwrap_or_default();
+                let without = in_progress.take().map_or_default(|in_progress| in_progress.without);
                 self.current = Some(current);
                 *in_progress = Some(Rotation { next, signs: false, without, author, unix_ms });
             }

@@ -275,6 +275,8 @@ fn matches_pattern(pattern: &str, text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn sample_token() -> Token {
@@ -323,7 +325,7 @@ mod tests {
         let from = Some(IpAddr::from([192, 0, 2, 9]));
         let bearer = Bearer { name: "web-1", roles: &server, from };
         let refused = join_tokens.redeem("abcd", bearer, Some(&director), 0).unwrap_err();
-        assert!(matches!(refused, TokenRefusal::Roles { .. }), "{refused}");
+        assert_matches!(refused, TokenRefusal::Roles { .. }, "{refused}");
         assert_eq!(join_tokens.token("abcd").unwrap().uses, 2, "a refusal uses nothing up");
         for _ in 0..2 {
             assert_eq!(join_tokens.redeem("abcd", bearer, None, 0), Ok(()));

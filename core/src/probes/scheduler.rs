@@ -193,7 +193,7 @@ impl ProbeScheduler {
                 // An unprobed server has no failure yet, so its first probe decides.
                 let known_failure = replicated_fault.as_ref().and_then(Unhealthy::failure);
                 let mut old_checks =
-                    previous_servers.remove(&key).map(|server| server.checks).unwrap_or_default();
+                    previous_servers.remove(&key).map_or_default(|server| server.checks);
                 let mut checks: Vec<(Query, Check)> = Vec::new();
                 // A standby skips probes by agents, because they would only repeat the leader's results.
                 let queries = probe_spec::build_queries(&requests, &paths, real_server, agent);

@@ -73,7 +73,7 @@ impl HealthViewTracker {
             count: servers.len(),
             first: servers
                 .first_key_value()
-                .map_or_else(String::new, |(address, reason)| format!("{address}: {reason}")),
+                .map_or_default(|(address, reason)| format!("{address}: {reason}")),
         };
         let servers = scheduler.servers.keys().filter(|(pool, _)| includes(pool));
         let probed = servers.map(|(_, address)| address).collect::<BTreeSet<_>>().len();

@@ -112,7 +112,7 @@ impl Events {
     }
 
     fn record_fact(&mut self, fact: Fact, members: &Members, document: &Document, unix_ms: u64) {
-        let name = |id: NodeId| members.get(&id).map_or_else(String::new, |it| it.name.clone());
+        let name = |id: NodeId| members.get(&id).map_or_default(|it| it.name.clone());
         let event = match fact {
             Fact::Holds { node, why } => {
                 let node = name(node);
@@ -221,11 +221,11 @@ impl Events {
                 continue;
             }
             let kind = if drain.is_some() { Kind::Drained } else { Kind::Undrained };
-            let reason = drain.map_or_else(String::new, ToString::to_string);
+            let reason = drain.map_or_default(ToString::to_string);
             let real_server = place.real_server();
             let service = place.service.clone().unwrap_or_default();
             let (author, message) =
-                drain.map(|it| (it.author.clone(), it.message.clone())).unwrap_or_default();
+                drain.map_or_default(|it| (it.author.clone(), it.message.clone()));
             self.emit(Event { real_server, service, reason, author, message, ..Event::new(kind) });
         }
     }

@@ -15,10 +15,9 @@ impl State {
     /// Stores a discovery result. Emits an event and updates the slow start of each real server whose health changed.
     fn store_discovery_result(&mut self, next: Discovered) {
         let pool = next.pool.clone();
-        let mut changed = self
-            .discovered(&pool)
-            .map(|last| discovery_reported_health::servers_with_changed_health(last, &next))
-            .unwrap_or_default();
+        let mut changed = self.discovered(&pool).map_or_default(|last| {
+            discovery_reported_health::servers_with_changed_health(last, &next)
+        });
         changed.retain(|address| self.health_fault(&pool, *address).is_none());
         let was_inactive: Vec<_> = changed
             .iter()

@@ -35,7 +35,7 @@ impl State {
             (PoolIndex::new(before), Vec::new(), BTreeSet::new());
         for pool in &self.document().pools {
             let new = addresses(&pool.source);
-            let old = old_pools.get(&pool.name).map(|it| addresses(&it.source)).unwrap_or_default();
+            let old = old_pools.get(&pool.name).map_or_default(|it| addresses(&it.source));
             for from in old.difference(&new) {
                 let added = with_changed_port(*from, &new).filter(|it| !old.contains(it));
                 changes.extend(added.map(|to| (*from, *to)));

@@ -9,6 +9,7 @@ mod state_at_time;
 
 mod access;
 
+use std::assert_matches;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -224,7 +225,7 @@ fn delta_creates_same_revision_as_full_document() {
     );
     let unrelated = document(&[1, 2, 3, 4, 5, 6]);
     let refused = by_delta.apply_command(delta_command(2, &unrelated, &document(&[6])));
-    assert!(matches!(refused, Outcome::Rejected(Rejection::Stale { .. })), "{refused:?}");
+    assert_matches!(refused, Outcome::Rejected(Rejection::Stale { .. }));
 }
 
 #[test]
@@ -429,7 +430,7 @@ fn discovery_result_is_stale_when_query_changes_and_dropped_when_source_is_remov
     fleet.apply_command(apply_document_command(document_with_dns("two"), None));
     let kept = fleet.state.discovered("web").unwrap();
     assert_eq!(kept.real_servers, [server(4)], "the last good set stands");
-    assert!(matches!(kept.status, SourceStatus::Stale(_)));
+    assert_matches!(kept.status, SourceStatus::Stale(_));
     assert!(fleet.is_down(4));
 
     fleet.apply_command(apply_document_command(document(&[4]), None));

@@ -11,7 +11,7 @@ use crate::model::{Attach, Vip};
 /// The usual lifetime of an address behind the egress filter.
 pub const FENCED_LIFETIME: Duration = Duration::from_secs(10);
 /// The longest lifetime of an IPv6 address behind the egress filter.
-pub(super) const LONG_FENCED_LIFETIME: Duration = Duration::from_secs(300);
+pub(super) const LONG_FENCED_LIFETIME: Duration = Duration::from_mins(5);
 /// Renewing this many IPv6 addresses every two seconds takes a few percent of a core.
 const MAX_OFTEN_RENEWED_IPV6_ADDRESSES: u64 = 512;
 

@@ -21,7 +21,7 @@ use crate::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
 const UNLEASED_HOLDER_RANK_PENALTY: u8 = 200;
 
 /// Time within which three expiries of the lease show that its timing does not suit the network or the machines.
-const EXPIRY_WINDOW: Duration = Duration::from_secs(300);
+const EXPIRY_WINDOW: Duration = Duration::from_mins(5);
 
 const REALTIME_ADVICE: &str =
     "on a machine that is short of CPU time, set `realtime = true` under an uncommented `[beat]`";

@@ -117,7 +117,7 @@ pub(super) fn candidates(names: Names, line: &CommandLine) -> Vec<CompletionCand
         Names::Contexts => {
             let home = crate::config::home_directory();
             let Some(contexts) = home.as_deref().map(Contexts::in_home) else { return vec![] };
-            let fleet = |name| contexts.read(name).map(|file| file.fleet).unwrap_or_default();
+            let fleet = |name| contexts.read(name).map_or_default(|file| file.fleet);
             let names = contexts.names().unwrap_or_default();
             names.iter().map(|name| candidate(name, &fleet(name))).collect()
         }

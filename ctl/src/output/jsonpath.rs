@@ -66,7 +66,7 @@ impl JsonPath {
 
 /// Parses an RFC 9535 query. The leading `$` is optional, as in kubectl.
 fn parse_query(path: &str) -> Result<serde_json_path::JsonPath, String> {
-    let rest = path.strip_prefix('$').unwrap_or(path);
+    let rest = path.trim_prefix('$');
     let parsed = serde_json_path::JsonPath::parse(&format!("${rest}")).ok();
     parsed.filter(|_| !rest.is_empty()).ok_or_else(|| {
         format!("invalid path `{{{path}}}`: expected JSONPath such as {{.services[*].name}}; range is not supported")

@@ -79,8 +79,8 @@ fn properties(status: &StatusResponse, node: &NodeStatus) -> [(&'static str, Str
         ("raft", format!("{}{leader}", node.raft)),
         ("agent", with_time(&node.version, "started", node.started_unix_ms)),
         ("revision", revision),
-        ("if it stops", stop_outage.map(outage).unwrap_or_default()),
-        ("if it fails", stop_outage.map(|_| outage(&node.failure_outage)).unwrap_or_default()),
+        ("if it stops", stop_outage.map_or_default(outage)),
+        ("if it fails", stop_outage.map_or_default(|_| outage(&node.failure_outage))),
     ]
 }
 

@@ -25,10 +25,10 @@ use super::{
 pub(crate) fn render_status(status: &StatusResponse, wide: bool) -> String {
     let summary = status.summary.as_ref();
     let blocks = [
-        summary.map(causes::headline).unwrap_or_default(),
+        summary.map_or_default(causes::headline),
         causes::cause_list(summary.into_iter().flat_map(|summary| &summary.causes)),
         fleet_header(status),
-        status.trial.as_ref().map(pending_change::rollback_notice).unwrap_or_default(),
+        status.trial.as_ref().map_or_default(pending_change::rollback_notice),
         vip_table(&status.vips, wide),
         routed_vips::render_table(status.vips.iter()),
         service_table(&status.services, &status.vips, wide),

@@ -43,7 +43,7 @@ pub(crate) fn join_command(response: &CreateTokenResponse) -> String {
         command += &format!(" --track-process{separator}{}", shell::quote(process));
     }
     // A machine with tracked items would otherwise join only as a director.
-    let roles = response.token.as_ref().map(|it| it.roles.as_slice()).unwrap_or_default();
+    let roles = response.token.as_ref().map_or_default(|it| it.roles.as_slice());
     if roles.len() > 1 && !response.tracked_processes.is_empty() {
         command += &format!(" --roles {}", roles.join(","));
     }

@@ -1,5 +1,7 @@
 //! What `lvsctl` reports about a change whose response is lost, and what it judges by if an agent is behind.
 
+use std::assert_matches;
+
 use lvsmesh_proto::v1;
 use tonic::Status;
 
@@ -38,7 +40,7 @@ async fn lost_response_is_settled_only_by_a_success_or_a_conflict() {
         let output = apply_with_failures(vec![lost(), refusal.clone()]).await;
         assert!(is_unknown(&output), "{refusal}: {}", output.stderr);
         let output = apply_with_failures(vec![refusal.clone()]).await;
-        assert!(matches!(output.code, 1 | 6), "{refusal}: {}", output.stderr);
+        assert_matches!(output.code, 1 | 6, "{refusal}: {}", output.stderr);
     }
     assert_eq!(apply_with_failures(vec![lost()]).await.code, 0);
     assert_eq!(apply_with_failures(vec![lost(), Status::aborted("x")]).await.code, 5);

@@ -72,7 +72,7 @@ pub fn export(document: &Document, node: Option<&str>, context: &ExportContext) 
         out.add_note(format!("VIP group {}: keepalived has no routed VIPs; its virtual servers are exported, but you must add and announce its addresses, and set the IPVS sysctls", vip.name));
     }
     let own_addresses = node.and_then(|node| context.directors.get(node));
-    let own_addresses = own_addresses.map(Vec::as_slice).unwrap_or_default();
+    let own_addresses = own_addresses.map_or_default(Vec::as_slice);
     let allowed = AllowedDirectors::new(document);
     let is_excluded = |set: &SetName| node.is_some_and(|node| !allowed.allows(set, node));
     // The default set comes first, which is how an import recognizes it.
@@ -230,8 +230,8 @@ impl Writer {
                     !document.has_named_sets() && node.is_none_or(allows)
                 });
                 let instance = vip.map(|vip| quote_if_needed(out.instance_name(&vip.name)));
-                let instance_arg = instance.map(|name| format!(" inst {name}")).unwrap_or_default();
-                let maxlen = maxlen.map(|length| format!(" maxlen {length}")).unwrap_or_default();
+                let instance_arg = instance.map_or_default(|name| format!(" inst {name}"));
+                let maxlen = maxlen.map_or_default(|length| format!(" maxlen {length}"));
                 out.write_line(format_args!(
                     "lvs_sync_daemon {interface}{instance_arg} id {id}{maxlen} port {port} ttl {ttl} group {group}"
                 ));
@@ -515,7 +515,7 @@ impl Writer {
             out.write_optional("lvs_method", forwarding.map(format_lvs_method));
             out.write_optional("uthreshold", NonZero::new(*upper_threshold));
             out.write_optional("lthreshold", NonZero::new(*lower_threshold));
-            let default_interval = checks.first().map(|check| check.interval).unwrap_or_default();
+            let default_interval = checks.first().map_or_default(|check| check.interval);
             out.write_server_scripts("notify", service_key, Some(destination));
             for check in checks.iter().filter(|check| check.is_for(socket_addr)) {
                 out.write_check(check, socket_addr, default_interval);

@@ -48,7 +48,7 @@ pub fn import(name: &str, text: &str, settings: &ImportSettings) -> Import {
 fn adds_service(line: &str) -> bool {
     let words: Vec<&str> = line.split_whitespace().collect();
     words.iter().any(|word| ["--add-service", "-At", "-Au", "-Af"].contains(word))
-        || words.windows(2).any(|pair| pair[0] == "-A" && pair[1].starts_with('-'))
+        || words.array_windows().any(|[option, next]| *option == "-A" && next.starts_with('-'))
 }
 
 /// Returns the lines that are neither empty nor comments, numbered from 1.

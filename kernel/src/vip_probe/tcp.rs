@@ -105,7 +105,7 @@ impl Stream {
         let delay = self.interface.poll_delay(now, &self.sockets);
         // All due work is done. The minimum delay prevents a busy loop.
         let delay = delay.map(|delay| Duration::from_micros(delay.total_micros().max(100)));
-        let max_delay = Duration::from_secs(3600);
+        let max_delay = Duration::from_hours(1);
         self.timer.as_mut().reset(Instant::now() + delay.unwrap_or(max_delay).min(max_delay));
     }
 

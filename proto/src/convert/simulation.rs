@@ -30,7 +30,7 @@ impl From<Simulation> for v1::Simulation {
             unnoticed,
             routed: routed.collect(),
             all_routed,
-            outage: outage.map(|outage| outage.to_string()).unwrap_or_default(),
+            outage: outage.map_or_default(|outage| outage.to_string()),
             sets: sets.into_iter().map(simulated_set).collect(),
         }
     }
@@ -40,7 +40,7 @@ fn simulated_set(set: SimulatedSet) -> v1::SimulatedSet {
     v1::SimulatedSet {
         name: set.name.as_str().to_owned(),
         holder: set.holder.unwrap_or_default(),
-        outage: set.outage.map(|outage| outage.to_string()).unwrap_or_default(),
+        outage: set.outage.map_or_default(|outage| outage.to_string()),
         unready: set.unready.into_iter().collect(),
     }
 }
@@ -57,6 +57,6 @@ fn simulated_service(service: &ServiceView) -> v1::SimulatedService {
         name: service.name.clone(),
         ready: saturating_u32(service.ready()),
         real_servers: service.real_servers.iter().map(real_server).collect(),
-        sorry_pool: service.active_sorry_pool().map(|it| it.pool.clone()).unwrap_or_default(),
+        sorry_pool: service.active_sorry_pool().map_or_default(|it| it.pool.clone()),
     }
 }

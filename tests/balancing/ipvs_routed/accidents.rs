@@ -1,5 +1,6 @@
 //! A failure on one director moves its traffic to the others. A failure on all directors moves no traffic.
 
+use std::assert_matches;
 use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
 
@@ -376,7 +377,7 @@ fn a_firewall_on_one_director_is_reported_despite_synced_connections() {
             connections.push(open_connections(&fleet, 1));
             std::thread::sleep(Duration::from_secs(1));
             let output = fleet.ctl.run(&[command]);
-            assert!(matches!(output.code, 0 | 3), "{output:?}");
+            assert_matches!(output.code, 0 | 3, "{output:?}");
             output.out.contains("via lvs-3, probes fail").then_some(output.code)
         });
         assert_eq!(code, expected_code, "{command}");

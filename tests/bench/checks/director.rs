@@ -120,7 +120,7 @@ impl<'a> Director<'a> {
     pub(crate) fn assert_checks_pass(&self) {
         let (log, faults) = match &self.program {
             Program::Keepalived(running) => (
-                running.as_ref().map(Keepalived::output).unwrap_or_default(),
+                running.as_ref().map_or_default(Keepalived::output),
                 ["Removing service", "Unknown keyword"],
             ),
             Program::Lvsmesh { agent, .. } => {
@@ -166,7 +166,7 @@ fn prepare_machine(lab: &Lab, name: &str) -> TempDir {
 }
 
 fn keepalived_config(Pool { size, interval, kind }: Pool, script: &Path) -> String {
-    let check = kind.map(|it| it.for_keepalived(script)).unwrap_or_default();
+    let check = kind.map_or_default(|it| it.for_keepalived(script));
     let port = kind.map_or(80, Kind::port);
     let real_server = |address| format!("real_server {address} {port} {{\n{check}}}\n");
     let real_servers: Vec<String> = (0..size).map(servers::address).map(real_server).collect();

@@ -183,7 +183,7 @@ fn print_table(rows: &[Row]) {
             Err(failure) => format!(" {failure} |"),
         };
         let cells: String = row.costs.values().map(cell).collect();
-        let growth = row.growth().map(|it| format!("{it:.1}")).unwrap_or_default();
+        let growth = row.growth().map_or_default(|it| format!("{it:.1}"));
         let mark = if row.misses_aim() { " (!)" } else { "" };
         println!("| `{}` | {} |{cells} {growth}{mark} |", row.interface, row.release);
     }

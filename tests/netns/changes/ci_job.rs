@@ -3,14 +3,13 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use lvsmesh_tests::agent::previous_release;
 use lvsmesh_tests::ci_job::Effect::{Foreseeable, Gap, Harmful, Harmless, Unforeseen};
 use lvsmesh_tests::ci_job::{Edit, assert_job_keeps_only_harmless_edits};
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::fleet::Options;
 use lvsmesh_tests::pages::WebServer;
 use lvsmesh_tests::{Fleet, Lab};
-
-use crate::releases::upgrade::previous_release;
 
 const RS_2: (&str, Ipv4Addr) = ("rs-2", Ipv4Addr::new(192, 168, 3, 4));
 /// A machine outside the fleet.

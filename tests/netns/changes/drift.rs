@@ -25,7 +25,7 @@ fn assert_deleted_vip_is_restored(fleet: &Fleet, node: &str, interface: &str) {
                 .node(node)
                 .is_some_and(|node| node.drift_repaired > before && !node.last_drift.is_empty())
         });
-    let drift = status.node(node).map(|node| node.last_drift.clone()).unwrap_or_default();
+    let drift = status.node(node).map_or_default(|node| node.last_drift.clone());
     assert!(drift.contains(&VIP.to_string()), "the report names the address: {drift}");
 }
 

@@ -1,5 +1,6 @@
 //! The collection in `deploy/ansible`, with real Ansible and systemd.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -104,10 +105,8 @@ fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers(
     write_files(previous_package.as_ref());
     assert_eq!(run_and_count_unchanged(&site, &["--check"]), 0);
     site.machine(A).run_ok("! command -v lvs-agent");
-    assert!(
-        matches!(run_playbook(&site, "", &["--limit", FIRST_HOST]), (false, it) if it.contains(NO_MEMBER_ERROR))
-    );
-    assert!(matches!(run_playbook(&site, B, &[]), (false, it) if it.contains(NO_MEMBER_ERROR)));
+    assert_matches!(run_playbook(&site, "", &["--limit", FIRST_HOST]), (false, it) if it.contains(NO_MEMBER_ERROR));
+    assert_matches!(run_playbook(&site, B, &[]), (false, it) if it.contains(NO_MEMBER_ERROR));
     site.machine(A).run_ok("! lvs-agent in-fleet");
     assert_eq!(run_and_count_unchanged(&site, &[]), 0);
     let traffic = Traffic::start(&site);
@@ -252,9 +251,7 @@ fn role_restarts_a_tracked_primary_only_when_allow_primary_restart_is_set() {
         run_playbook(&site, "", &["-e", &variables.to_string()])
     };
     assert!(run("first", false).0);
-    assert!(
-        matches!(run("second", false), (false, it) if it.contains("set lvsmesh_allow_primary_restart"))
-    );
+    assert_matches!(run("second", false), (false, it) if it.contains("set lvsmesh_allow_primary_restart"));
 
     // The other checks still apply.
     site.machine(B).run_ok("systemctl service-watchdogs no; pkill -STOP --exact lvs-agent");
@@ -309,11 +306,11 @@ fn role_starts_a_trial_but_neither_ends_nor_restarts_it() {
     let play = |trial: bool| run_playbook(&site, "", &["-e", &format!("lvsmesh_trial={trial}")]);
     assert!(play(true).0);
     assert_eq!(run_and_count_unchanged(&site, &["-e", "lvsmesh_trial=true"]), 2);
-    assert!(matches!(play(false), (false, it) if it.contains("would end the trial")));
+    assert_matches!(play(false), (false, it) if it.contains("would end the trial"));
 
     site.machine(A).run_ok("lvsctl get | grep 'trial: true'");
     site.machine(A).run_ok("lvsctl vip set www trial=false --yes --wait ready");
-    assert!(matches!(play(true), (false, it) if it.contains("Set lvsmesh_trial to false")));
+    assert_matches!(play(true), (false, it) if it.contains("Set lvsmesh_trial to false"));
     assert_eq!(run_and_count_unchanged(&site, &[]), 2);
     Traffic::start(&site).wait_until_served_by("lvs");
 }

@@ -217,7 +217,7 @@ impl Scene {
             }
             Ok(GROUPS.map(|group| {
                 let vip = status.vips.iter().find(|vip| vip.name == group.name);
-                vip.map(|vip| vip.holder.clone()).unwrap_or_default()
+                vip.map_or_default(|vip| vip.holder.clone())
             }))
         })
     }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use lvsmesh_tests::agent::previous_release;
 use nix::sys::signal::Signal;
 
 use super::scene::{DB, DIRECTORS, GROUPS, MAIL, PROBE_INTERVAL, Scene, WEB, build_lab, document};
 use super::{A, B, C};
-use crate::releases::upgrade::previous_release;
 
 /// Under this profile, a failover that is not planned takes at least 2 s.
 const PROFILE: &str = "wan";

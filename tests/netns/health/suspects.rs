@@ -1,6 +1,7 @@
 //! What makes a real server suspect and what does not, and how that is shown. `balancing::ipvs_suspects` has the
 //! clients.
 
+use std::assert_matches;
 use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
@@ -58,11 +59,9 @@ fn closed_listener_and_dead_machine_make_a_suspect_until_they_recover() {
     wait_for_weights(&fleet, [1, 1]);
     let events = real_server_events(&fleet);
     let cleared = "4:80 of pool web is no longer suspect";
-    assert!(
-        matches!(&events[..], [crashed, first, dead, second]
-            if crashed.contains(cause) && dead.contains("its agent went silent") && [first, second] == [cleared; 2]),
-        "{events:#?}"
-    );
+    assert_matches!(&events[..], [crashed, first, dead, second]
+            if crashed.contains(cause) && dead.contains("its agent went silent") && [first, second] == [cleared; 2],
+        "{events:#?}");
     assert_eq!(down_calls(&fleet), earlier_calls);
     assert!(
         !fleet

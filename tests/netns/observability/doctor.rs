@@ -102,7 +102,7 @@ fn doctor_finds_each_injected_fault_in_a_fleet() {
     let _expiring = fleet.ca.issue_node_with_lifetime(
         &fleet.lab.directory(RS_1.0),
         RS_1.0,
-        Duration::from_secs(90_000),
+        Duration::from_hours(25),
     );
     fleet.agent(RS_1.0).process().signal(Signal::SIGHUP);
     let mut expected = to_set(&[

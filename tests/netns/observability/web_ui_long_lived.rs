@@ -4,12 +4,12 @@
 use std::path::Path;
 use std::time::Duration;
 
+use lvsmesh_tests::agent::previous_release;
 use lvsmesh_tests::browser::{Browser, Key};
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2};
 use lvsmesh_tests::{Fleet, eventually};
 
 use super::web_ui_on_call::{document, log_in, start_pair, start_pair_of};
-use crate::releases::upgrade::previous_release;
 
 const A: &str = LVS_1.0;
 /// The director whose web UI the browser shows.

@@ -5,12 +5,13 @@ mod defaults;
 mod rolling;
 
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use lvsmesh_core::state::State;
 use lvsmesh_proto::backup;
 use lvsmesh_proto::convert::hash_state;
+use lvsmesh_tests::agent::previous_release;
 use lvsmesh_tests::capture::Capture;
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
@@ -33,13 +34,6 @@ const ARP_CLIENT: (&str, Ipv4Addr) = ("asker", Ipv4Addr::new(192, 168, 3, 11));
 /// Maximum number of requests that a planned failover may lose, at one request per millisecond. Under the `wan`
 /// profile, a failover that waits for the lease to expire loses about 2,000.
 const MAX_PLANNED_FAILOVER_LOSS: u64 = 1000;
-
-/// Returns the directory with the binaries of the previous release.
-pub(crate) fn previous_release() -> PathBuf {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/previous");
-    assert!(directory.join("lvs-agent").exists(), "run `tests/upgrade/build` first");
-    directory
-}
 
 /// Returns a document with a VIP and a pool, which needs no IPVS. `fleet` and `pool` are extra keys, each preceded by a
 /// comma.

@@ -29,7 +29,7 @@ fn holder_reloads_certificates_and_log_level_without_losing_the_vip() {
     let (holder, directory) = (fleet.agent(LVS_1.0), fleet.lab.directory(LVS_1.0));
 
     let _expiring =
-        fleet.ca.issue_node_with_lifetime(&directory, LVS_1.0, Duration::from_secs(100 * 3600));
+        fleet.ca.issue_node_with_lifetime(&directory, LVS_1.0, Duration::from_hours(100));
     fleet.wait_for_status(
         "the status says when the certificate ends",
         Duration::from_secs(40),

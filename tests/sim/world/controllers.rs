@@ -160,7 +160,7 @@ impl World {
         let view = |it: &Group| GroupView { is_learning: it.is_learning(), ..GroupView::default() };
         let groups = engine.groups().map(|it| (&it.vip().name, view(it))).collect();
         let reaches_voters = self.peer_paths(node).and_then(|it| it.reaches_voters(local));
-        let spares = self.peer_paths(node).map(PeerPaths::chosen_spares).unwrap_or_default();
+        let spares = self.peer_paths(node).map_or_default(PeerPaths::chosen_spares);
         let mut fitness = Fitness { log: log_error, reaches_voters, ..Fitness::default() };
         let Machine { agent, kernel, .. } = &self.machines[node];
         for (group, (_, link)) in

@@ -59,7 +59,7 @@ impl World {
 
     pub(super) fn next_membership_change(&self, leader: usize) -> Option<Change> {
         let agent = self.machines[leader].agent.as_ref().expect("it leads");
-        let away = self.liveness_state.as_ref().map(|it| it.away.clone()).unwrap_or_default();
+        let away = self.liveness_state.as_ref().map_or_default(|it| it.away.clone());
         let away = UnavailableMembers { down: agent.state.down_directors().clone(), ..away };
         membership::next_change(agent.state.members(), agent.raft.view().configuration(), &away)
     }

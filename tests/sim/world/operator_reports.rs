@@ -211,7 +211,7 @@ impl World {
         }
         // A failback may have been quicker than the operator.
         let is_on_target = self.answering_nodes(WIDE_GROUP) == [WIDE_DIRECTOR];
-        is_on_target.then_some(()).ok_or(Violation::new("the set did not move"))
+        is_on_target.ok_or(Violation::new("the set did not move"))
     }
 
     fn next_move_step(

@@ -246,7 +246,7 @@ impl World {
             Path::Spare => self.is_spare_link_up(plane, from, to),
         };
         let is_verified = || {
-            let spares = self.peer_paths(from).map(PeerPaths::verified_spares).unwrap_or_default();
+            let spares = self.peer_paths(from).map_or_default(PeerPaths::verified_spares);
             let spare = spares.get(&self.machines[to].id);
             spare.is_some_and(|it| Some(it.incarnation) == self.own_incarnation(to))
         };

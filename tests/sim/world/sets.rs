@@ -203,7 +203,7 @@ impl World {
                 self.configure_named_sets(node);
             }
             let status = self.engine(node).named_sets().find(|(set, _)| **set == layout.name);
-            let status = status.map(|(_, status)| status).unwrap_or_default();
+            let status = status.map_or_default(|(_, status)| status);
             let report = SetReport {
                 ineligible: (!is_eligible || self.tasks_mut(node).failover.stopping)
                     .then(NodeFault::default),

@@ -8,6 +8,7 @@ use lvsmesh_core::model::text;
 use lvsmesh_core::pki::ca_rotation;
 use lvsmesh_core::pki::operators::{Operator, OperatorRole};
 use lvsmesh_core::state::State;
+use lvsmesh_core::time::millis;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::Request;
@@ -23,7 +24,7 @@ use crate::pki::issuer::{self, Issuer, Subject};
 use crate::pki::key_store::KeyStore;
 use crate::tls::peer_identity::{Caller, PeerKind};
 
-const MAX_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+const MAX_CERTIFICATE_LIFETIME: Duration = Duration::from_hours(366 * 24);
 
 /// A validated request for an operator's certificate.
 struct CertificateRequest {
@@ -124,7 +125,7 @@ async fn issue_operator_certificate(
         .sign_operator(signing_request, subject, *role, *lifetime)
         .map_err(|error| CallError::Internal { doing: "sign", reason: chain(&error) })?;
     let unix_ms = unix_ms();
-    let lifetime = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
+    let lifetime = millis(*lifetime);
     let start_ms = renewal.and_then(|(_, replaced)| replaced.start_ms).unwrap_or(unix_ms);
     let operator = Operator {
         name: name.clone(),
@@ -231,7 +232,7 @@ pub(crate) fn who_am_i(
         name: context.author,
         role: context.role.to_string(),
         fleet: fleet.identity.fleet.clone(),
-        from: context.from.map_or_else(String::new, |address| address.to_string()),
+        from: context.from.map_or_default(|address| address.to_string()),
         end_unix_ms: expiry_secs.map_or(0, |seconds| seconds.saturating_mul(1000)),
         node: fleet.identity.name.clone(),
         permissions: permissions(effective_role, own_node),

@@ -21,7 +21,7 @@ use crate::pki::join_token::JoinToken;
 use crate::pki::key_store::KeyStore;
 use crate::tls::fingerprint::Pin;
 
-const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+const MAX_TOKEN_LIFETIME: Duration = Duration::from_hours(366 * 24);
 /// Maximum length of a node name pattern, in bytes.
 const MAX_NAME_PATTERN_LEN: usize = 63;
 
@@ -116,7 +116,7 @@ fn join_address(fleet: &FleetHandle) -> String {
     let state = fleet.applied_state();
     let director =
         state.members().filter(|it| it.is_director()).min_by_key(|it| it.id != fleet.identity.id);
-    director.map_or_else(String::new, |member| member.grpc.to_string())
+    director.map_or_default(|member| member.grpc.to_string())
 }
 
 fn read_ca_pin(keys: &KeyStore) -> Result<Pin, CallError> {

@@ -52,7 +52,7 @@ pub(crate) async fn apply(
 /// none, or its retry could conflict with its own first attempt.
 pub(crate) fn prepare_retries(request: &mut v1::ApplyRequest) -> bool {
     if request.request_id.is_empty() && request.expected_revision.is_some() {
-        request.request_id = getrandom::u64().map(|it| format!("{it:016x}")).unwrap_or_default();
+        request.request_id = getrandom::u64().map_or_default(|it| format!("{it:016x}"));
     }
     request.dry_run || !request.request_id.is_empty()
 }

@@ -19,8 +19,7 @@ use crate::fleet::handle::FleetHandle;
 use crate::status::watch::change_awaiting_confirmation;
 
 /// Minimum and maximum confirmation timeout.
-const CONFIRM_TIMEOUT_RANGE: [Duration; 2] =
-    [Duration::from_secs(1), Duration::from_secs(7 * 24 * 3600)];
+const CONFIRM_TIMEOUT_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_hours(7 * 24)];
 
 pub(crate) async fn apply_with_confirm_timeout(
     changes: &ChangeHandles,

@@ -276,7 +276,7 @@ impl Change<'_> {
             covers_all_keys: true,
             confirms,
             draining,
-            weakened_policy: weakened.map(|it| it.name().to_owned()).unwrap_or_default(),
+            weakened_policy: weakened.map_or_default(|it| it.name().to_owned()),
             raised_cluster_version: raised_cluster_version.unwrap_or_default(),
             tried: try_with.map(|_| v1::TryReport::default()),
             ..v1::PlanResponse::default()
@@ -342,7 +342,7 @@ async fn collect_node_plans(
     revision: u64,
 ) -> Vec<v1::PlannedNode> {
     let deadline = context.deadline.min(Instant::now() + NODE_TIMEOUT);
-    let entry = command.as_ref().map(|command| encode_entry(command, "", 0, 0)).unwrap_or_default();
+    let entry = command.as_ref().map_or_default(|command| encode_entry(command, "", 0, 0));
     let mut tasks = JoinSet::new();
     for (index, member) in members.into_iter().enumerate() {
         let (kernel, command) = (kernel.clone(), command.clone());

@@ -8,6 +8,7 @@ use lvsmesh_core::change::drain_request;
 use lvsmesh_core::command::{Command, RemovalDrain, RemovalId};
 use lvsmesh_core::model::Document;
 use lvsmesh_core::state::{Removal, State};
+use lvsmesh_core::time::millis;
 use lvsmesh_proto::v1;
 
 use super::document_jobs;
@@ -72,7 +73,7 @@ fn by_pool(removals: &[Removal]) -> Vec<v1::RemovedServers> {
     let describe = |of_pool: &[Removal]| v1::RemovedServers {
         pool: of_pool[0].pool.clone(),
         real_servers: of_pool.iter().map(|it| it.server.socket_addr().to_string()).collect(),
-        drain_ms: u64::try_from(of_pool[0].drain.limit().as_millis()).unwrap_or(u64::MAX),
+        drain_ms: millis(of_pool[0].drain.limit()),
     };
     removals.chunk_by(|left, right| left.pool == right.pool).map(describe).collect()
 }

@@ -14,6 +14,7 @@ use lvsmesh_core::kernel_target::Interfaces;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;
+use lvsmesh_core::time::millis;
 use lvsmesh_core::vip_engine::address_prober::AddressUse;
 use lvsmesh_proto::convert::{decode_entry, encode_entry};
 use lvsmesh_proto::internal::v1::tried_address::User;
@@ -166,7 +167,7 @@ impl Attempt<'_> {
             pools: assignment.pools.iter().cloned().collect(),
             services: assignment.services.iter().cloned().collect(),
             addresses: assignment.has_addresses,
-            time_limit_ms: u64::try_from(time_limit.as_millis()).unwrap_or_default(),
+            time_limit_ms: millis(time_limit),
         };
         let mut peer = self.fleet.channels.peer_client(member);
         match timeout_at(deadline + RESPONSE_MARGIN, peer.try_change(request)).await {
@@ -235,7 +236,7 @@ fn encode_results(results: TryResults) -> TryChangeResponse {
         checks: checks.collect(),
         syns: syns.collect(),
         addresses: addresses.collect(),
-        listened_ms: u64::try_from(results.listened_for.as_millis()).unwrap_or_default(),
+        listened_ms: millis(results.listened_for),
     }
 }
 

@@ -143,8 +143,7 @@ impl Admission<'_> {
     fn describe_replacement(&self, Member { id, name, grpc, .. }: &Member) -> String {
         let token = self
             .token
-            .map(|token| format!(", with token {} of {}", token.id, token.author))
-            .unwrap_or_default();
+            .map_or_default(|token| format!(", with token {} of {}", token.id, token.author));
         format!("join {name}: {} replaces node {id} at {grpc}{token}", self.candidate.grpc)
     }
 }

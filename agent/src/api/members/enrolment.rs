@@ -40,7 +40,7 @@ pub(crate) async fn enrol_node(
     let source = source_address(&request);
     let mut message = request.into_inner();
     if !is_forwarded {
-        message.from = source.map_or_else(String::new, |source| source.to_string());
+        message.from = source.map_or_default(|source| source.to_string());
     }
     let source = source.filter(|_| !is_forwarded);
     check_rate_limit(pki, source)?;

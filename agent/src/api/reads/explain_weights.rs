@@ -78,7 +78,7 @@ pub(crate) async fn explain_service_weights(
         Some((state.member(*id)?.name.clone(), response.as_ref().ok()?.missing_listeners.clone()))
     });
     let not_listening = not_listening.collect();
-    let holder = holder.map(|member| member.name.clone()).unwrap_or_default();
+    let holder = holder.map_or_default(|member| member.name.clone());
     let mut response = build_response(&state, &service, holder, &pools, &directors);
     response.trial = is_on_trial;
     let has_quorum = quorum_leader(&kernel.fleet.raft.status.borrow(), &reports).is_some();
@@ -232,7 +232,7 @@ fn build_response(
     v1::ExplainResponse {
         service: service.to_owned(),
         listens: listens.iter().map(format_service_key).collect(),
-        scheduler: definition.map_or_else(String::new, |it| it.scheduler.name().to_owned()),
+        scheduler: definition.map_or_default(|it| it.scheduler.name().to_owned()),
         holder,
         pools: pools
             .iter()

@@ -42,7 +42,7 @@ pub(crate) async fn read_ipvs_config(
                 interface: daemon.interface,
                 sync_id: daemon.sync_id,
                 max_length: u32::from(daemon.max_length),
-                group: daemon.group.map(|group| group.to_string()).unwrap_or_default(),
+                group: daemon.group.map_or_default(|group| group.to_string()),
                 port: u32::from(daemon.port),
                 ttl: u32::from(daemon.ttl),
             })
@@ -143,7 +143,7 @@ fn parse_saved_table(services: &[v1::IpvsService]) -> Result<Table, CallError> {
 
 /// Returns the services that lvsmesh manages: those that it created on this node, and those desired on any director.
 fn managed_services(kernel: &KernelReader) -> BTreeSet<ServiceKey> {
-    let recorded = kernel.owner_record.load().map(|owned| owned.services).unwrap_or_default();
+    let recorded = kernel.owner_record.load().map_or_default(|owned| owned.services);
     let state = Arc::clone(&kernel.fleet.raft.state.borrow().state);
     let planned = state
         .members()

@@ -106,6 +106,8 @@ fn check_directors(document: &Document, set: &SetName, target: &Member) -> Resul
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use lvsmesh_core::model::Attach;
 
     use super::*;
@@ -116,9 +118,9 @@ mod tests {
         let mut document = active_active::document();
         let sets = ["", "web", "db"].map(|name| set_of_group(&document, name).unwrap().to_string());
         assert_eq!(sets, ["default", "default", "db"]);
-        assert!(matches!(set_of_group(&document, "bd"), Err(CallError::NotThere { .. })));
+        assert_matches!(set_of_group(&document, "bd"), Err(CallError::NotThere { .. }));
         document.vips[0].attach = Attach::Routed;
-        assert!(matches!(set_of_group(&document, "web"), Err(CallError::Field { .. })));
+        assert_matches!(set_of_group(&document, "web"), Err(CallError::Field { .. }));
     }
 
     #[test]

@@ -19,7 +19,7 @@ use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
 
 /// Maximum duration of an override. Longer-lasting settings belong in the document.
-const MAX_OVERRIDE_LIFETIME: Duration = Duration::from_secs(366 * 24 * 3600);
+const MAX_OVERRIDE_LIFETIME: Duration = Duration::from_hours(366 * 24);
 
 pub(crate) async fn set_override(
     fleet: &FleetHandle,

@@ -291,7 +291,7 @@ mod tests {
     #[test]
     fn only_a_removal_moves_a_set_to_a_worse_director() {
         let fail = |node: &mut NodeView| {
-            node.fitness.programs = Programs::Fail(NodeFault::unclassified("mysqld is down"))
+            node.fitness.programs = Programs::Fail(NodeFault::unclassified("mysqld is down"));
         };
         assert_eq!(choose("", false, fail), "node `lvs-1` cannot hold the VIPs: mysqld is down");
         assert_eq!(choose("", true, fail), "lvs-1");

@@ -92,6 +92,8 @@ fn rate(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use lvsmesh_core::failover::NodeView;
     use lvsmesh_core::failover::SetReport;
     use lvsmesh_proto::v1::NodeStatus;
@@ -158,6 +160,6 @@ mod tests {
             reason(|response, _| response.vrrp_daemon = Some("keepalived".into())),
             "keepalived still runs on it"
         );
-        assert!(matches!(rate(|response, _| response.status.converged = false), (Ok(()), Some(_))));
+        assert_matches!(rate(|response, _| response.status.converged = false), (Ok(()), Some(_)));
     }
 }

@@ -44,7 +44,7 @@ pub(super) struct Api {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("kubernetes{}: {cause}", url.as_ref().map_or_else(String::new, |url| format!(" at {url}")))]
+#[error("kubernetes{}: {cause}", url.as_ref().map_or_default(|url| format!(" at {url}")))]
 pub(in crate::discovery) struct KubernetesError {
     url: Option<String>,
     cause: ApiError,
@@ -205,8 +205,7 @@ fn parse_list_response(response: HttpResponse) -> Result<Slices, ApiError> {
 
 /// Converts a response to an error with the server's message, which names any missing permission.
 fn status_error(response: &HttpResponse) -> ClientError {
-    let message =
-        parse_json::<Status>(&response.body).map(|status| status.message).unwrap_or_default();
+    let message = parse_json::<Status>(&response.body).map_or_default(|status| status.message);
     let colon = if message.is_empty() { "" } else { ": " };
     ClientError::Status { status: response.status, detail: format!("{colon}{message}") }
 }

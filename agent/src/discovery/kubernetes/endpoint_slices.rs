@@ -169,7 +169,7 @@ impl Slices {
                 return WatchEvent::Unchanged;
             }
             Event::Error(Status { code, message }) => {
-                let code = code.map_or_else(String::new, |code| format!("{code} "));
+                let code = code.map_or_default(|code| format!("{code} "));
                 return WatchEvent::RelistNeeded(format!("{code}{message}"));
             }
         };

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
@@ -142,7 +143,7 @@ fn watch_events_update_listed_slices() {
         apply("ERROR", &expired).0,
         WatchEvent::RelistNeeded("410 too old resource version".to_owned())
     );
-    assert!(matches!(slices.apply_watch_event(b"<html>"), WatchEvent::RelistNeeded(_)));
+    assert_matches!(slices.apply_watch_event(b"<html>"), WatchEvent::RelistNeeded(_));
 }
 
 /// Mock API server. Serves `list_response` and streams the watch events that the test sends.

@@ -420,6 +420,8 @@ fn is_connect_error(status: &Status) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::fleet::membership::removal_detection::NonMember;
     use crate::tls::peer_identity::{Peer, PeerKind};
@@ -503,11 +505,11 @@ mod tests {
         let forwarded = CallContext { forwarded: true, ..preview.clone() };
         let timeout = || CallError::Unconfirmed { quorum: true };
         let no_quorum = || CallError::NoQuorum { waited_ms: 1 };
-        assert!(matches!(preview.final_error(timeout(), false), CallError::NoAnswer));
-        assert!(matches!(preview.final_error(no_quorum(), true), CallError::NoAnswer));
-        assert!(matches!(preview.final_error(no_quorum(), false), CallError::NoQuorum { .. }));
-        assert!(matches!(forwarded.final_error(timeout(), false), CallError::Unconfirmed { .. }));
-        assert!(matches!(change.final_error(no_quorum(), true), CallError::Unconfirmed { .. }));
+        assert_matches!(preview.final_error(timeout(), false), CallError::NoAnswer);
+        assert_matches!(preview.final_error(no_quorum(), true), CallError::NoAnswer);
+        assert_matches!(preview.final_error(no_quorum(), false), CallError::NoQuorum { .. });
+        assert_matches!(forwarded.final_error(timeout(), false), CallError::Unconfirmed { .. });
+        assert_matches!(change.final_error(no_quorum(), true), CallError::Unconfirmed { .. });
     }
 
     #[test]
@@ -547,23 +549,23 @@ mod tests {
     #[test]
     fn grpc_status_of_forwarded_call_maps_to_matching_call_error() {
         let broken = || Status::unavailable("connection closed");
-        assert!(matches!(map_remote_status(broken()), CallError::Unconfirmed { quorum: true }));
+        assert_matches!(map_remote_status(broken()), CallError::Unconfirmed { quorum: true });
         let unconfirmed = CallError::Unconfirmed { quorum: true };
-        assert!(matches!(
+        assert_matches!(
             map_remote_status(unconfirmed.into()),
             CallError::Unconfirmed { quorum: true }
-        ));
+        );
 
         let connect_error =
             || Status::from_error(Box::new(ConnectError(Box::from("connection refused"))));
-        assert!(matches!(map_remote_status(connect_error()), CallError::NotLeader));
-        assert!(matches!(map_remote_status(CallError::NotLeader.into()), CallError::NotLeader));
+        assert_matches!(map_remote_status(connect_error()), CallError::NotLeader);
+        assert_matches!(map_remote_status(CallError::NotLeader.into()), CallError::NotLeader);
 
         for error in [
             CallError::NoMember(NonMember::removed(NodeId(1), "web")),
             CallError::NoLog { fault: "disk full".into() },
         ] {
-            assert!(matches!(map_remote_status(error.into()), CallError::NotLeader));
+            assert_matches!(map_remote_status(error.into()), CallError::NotLeader);
         }
 
         let leader_status = Status::from(CallError::UnknownNode { name: "x".into() });

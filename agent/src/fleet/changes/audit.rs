@@ -59,7 +59,7 @@ impl FleetHandle {
 pub(in crate::fleet) fn audit_entry(context: &CallContext, description: String) -> AuditRecord {
     AuditRecord {
         author: context.author.clone(),
-        from: context.from.map_or_else(String::new, |address| address.to_string()),
+        from: context.from.map_or_default(|address| address.to_string()),
         unix_ms: unix_ms(),
         what: description,
         request: String::new(),

@@ -263,6 +263,8 @@ pub(crate) fn with_uncommitted_changes(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn accepted(warnings: &[&str]) -> Result<v1::DrainResponse, CallError> {
@@ -288,7 +290,7 @@ mod tests {
         assert!(warnings[0].contains("lvs-1") && warnings[1].contains("set db"), "{warnings:?}");
 
         let failed = combine([Err(CallError::NotLeader), Err(CallError::Stopping)], &[]);
-        assert!(matches!(failed, Some(Err(CallError::Stopping))));
+        assert_matches!(failed, Some(Err(CallError::Stopping)));
         assert!(combine([Err(CallError::NotLeader), Err(CallError::NotLeader)], &[]).is_none());
     }
 }

@@ -14,7 +14,7 @@ use lvsmesh_core::model::NodeId;
 /// Time for which a result other than [`Claimant::Original`] is cached.
 const RESULT_TTL: Duration = Duration::from_secs(5);
 /// Time for which the warning about a clone remains after its last call.
-const CLONE_WARNING_TTL: Duration = Duration::from_secs(60);
+const CLONE_WARNING_TTL: Duration = Duration::from_mins(1);
 /// Maximum number of incarnations cached per node: the original and a few rejected ones.
 const MAX_INCARNATIONS: usize = 4;
 

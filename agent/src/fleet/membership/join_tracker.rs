@@ -12,7 +12,7 @@ use lvsmesh_core::state::State;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 /// Time for which a warning remains after the last attempt. A waiting agent retries every 10 s.
-const REFUSAL_TTL: Duration = Duration::from_secs(60);
+const REFUSAL_TTL: Duration = Duration::from_mins(1);
 
 /// Clones share the state.
 #[derive(Clone, Debug, Default)]

@@ -37,7 +37,7 @@ use crate::transport::channels::Channels;
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Time after its start in which a node expects a leader, even if the whole fleet is booting.
-const FIRST_LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+const FIRST_LEADER_TIMEOUT: Duration = Duration::from_mins(1);
 const MAX_QUERIED_DIRECTORS: usize = 9;
 
 /// Why a machine is not a member of the fleet.

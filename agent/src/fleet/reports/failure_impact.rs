@@ -186,7 +186,7 @@ pub(crate) fn critical_real_server_nodes(
         if ready.iter().any(|it| !it.suspect) {
             ready.retain(|it| !it.suspect);
         }
-        let is_single_node = ready.windows(2).all(|pair| pair[0].node == pair[1].node);
+        let is_single_node = ready.array_windows().all(|[first, second]| first.node == second.node);
         let has_no_checks = pools.get(&service.pool).is_some_and(|pool| pool.checks.is_empty());
         let critical = ready.iter().filter(|_| is_single_node || has_no_checks);
         for node in critical.filter_map(|it| it.node.as_ref()) {

@@ -141,7 +141,7 @@ pub(crate) fn decode(report: &FitnessReport, document: &Document, own: &Fitness)
         ..NodeView::default()
     };
     let fitness = &mut node.fitness;
-    fitness.real_servers = report.opinion.clone().map(HealthView::from).unwrap_or_default();
+    fitness.real_servers = report.opinion.clone().map_or_default(HealthView::from);
     if let Some(reason) = &report.failure {
         fitness.programs = Programs::Fail(NodeFault::unclassified(reason));
     }

@@ -275,7 +275,7 @@ impl MemberReport {
     /// Returns the node's fitness for the default set, with the groups of all sets.
     pub(crate) fn fitness(&self) -> Fitness {
         let default_set = self.set(&SetName::DEFAULT);
-        let state = default_set.map(|it| it.state.clone()).unwrap_or_default();
+        let state = default_set.map_or_default(|it| it.state.clone());
         let has_own_results = default_set.is_some_and(|it| it.has_own_results);
         Fitness {
             groups: self.groups.iter().map(|(name, it)| (name, it.fitness.clone())).collect(),

@@ -36,7 +36,7 @@ pub(crate) struct OwnRoute {
 impl OwnRoutes {
     /// Returns how authoritative this director's order of real servers is for `group`.
     pub(crate) fn order_rank(&self, group: &str) -> OrderRank {
-        self.routes_by_group.get(group).map(|it| it.order_rank).unwrap_or_default()
+        self.routes_by_group.get(group).map_or_default(|it| it.order_rank)
     }
 
     /// Returns the addresses of the BGP neighbors that the routing daemon reports.

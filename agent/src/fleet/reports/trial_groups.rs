@@ -110,5 +110,5 @@ fn servers(state: &State, vip: &Vip, reports: &GroupReports<'_>) -> Vec<String> 
         }
     }
     let candidates = [with_address, routers, hosts];
-    candidates.into_iter().find(|names| !names.is_empty()).map(Vec::from_iter).unwrap_or_default()
+    candidates.into_iter().find(|names| !names.is_empty()).map_or_default(Vec::from_iter)
 }

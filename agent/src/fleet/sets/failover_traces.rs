@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use lvsmesh_core::model::{NodeId, SetName};
 use lvsmesh_core::time::Mono;
+use lvsmesh_core::time::millis;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::internal::v1::TakeoverTrace;
 use tracing::Span;
@@ -111,7 +112,7 @@ impl FailoverTraces {
     pub(crate) fn takeovers(&self) -> Vec<(String, TakeoverTrace)> {
         let to_message = |(set, (takeover, traceparent)): (SetName, (Takeover, String))| {
             let age = raw_now().since(takeover.announced);
-            let age_ms = age.as_millis().try_into().unwrap_or(u64::MAX);
+            let age_ms = millis(age);
             (set.as_str().to_owned(), TakeoverTrace { from: takeover.from.0, traceparent, age_ms })
         };
         self.lock().takeovers.clone().into_iter().map(to_message).collect()

@@ -106,6 +106,7 @@ impl DnsProbe {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::Arc;
     use std::time::Duration;
 
@@ -205,9 +206,7 @@ mod tests {
     async fn probe_times_out_when_flooded_with_junk_datagrams() {
         let address = spawn_server(|_| vec![vec![9; 300]; 2000]).await;
         let result = probe(address, Duration::from_millis(300)).await;
-        assert!(
-            matches!(result, ProbeResult::Failed(fault) if fault.contains("no response within"))
-        );
+        assert_matches!(result, ProbeResult::Failed(fault) if fault.contains("no response within"));
     }
 
     #[tokio::test]

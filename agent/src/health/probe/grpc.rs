@@ -115,6 +115,7 @@ async fn http2_channel(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::Arc;
     use std::time::Duration;
 
@@ -193,7 +194,7 @@ mod tests {
                 }
             });
             let result = probe(address, None, Duration::from_millis(300)).await;
-            assert!(matches!(result, ProbeResult::Failed(_)), "{case}: {result:?}");
+            assert_matches!(result, ProbeResult::Failed(_), "{case}: {result:?}");
             let server_task = tokio::time::timeout(Duration::from_secs(20), server_task).await;
             server_task
                 .unwrap_or_else(|_| panic!("{case}: the connection is still there"))

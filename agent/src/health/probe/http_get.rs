@@ -135,7 +135,7 @@ impl HttpProbe {
     ) -> Result<Request<Empty<Bytes>>, http::Error> {
         let authority = authority(self.host.as_deref(), target);
         let (scheme, default_port) = if encrypted { ("https", ":443") } else { ("http", ":80") };
-        let host = authority.strip_suffix(default_port).unwrap_or(&authority);
+        let host = authority.trim_suffix(default_port);
         let method = match self.page.method {
             Method::Get => http::Method::GET,
             Method::Head => http::Method::HEAD,
@@ -212,6 +212,7 @@ pub(in crate::health) fn is_fault_of_status(fault: &str, status: http::StatusCod
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::future::pending;
     use std::time::Duration;
 
@@ -332,9 +333,7 @@ mod tests {
             }
         };
         // A missing secret file is a local problem, not a failure of the real server.
-        assert!(
-            matches!(run_check().await, ProbeResult::NotRun(reason) if reason.starts_with(&file))
-        );
+        assert_matches!(run_check().await, ProbeResult::NotRun(reason) if reason.starts_with(&file));
         std::fs::write(&file, "Basic YTpi\n").unwrap();
         assert_eq!(run_check().await, ProbeResult::Healthy);
     }
@@ -375,8 +374,9 @@ mod tests {
                 let settings =
                     HttpCheck { http2, body: Some("ready".into()), ..http_check_for_path("/") };
                 let result = probe(address, settings, Duration::from_millis(300)).await;
-                assert!(
-                    matches!(result, ProbeResult::Failed(_)),
+                assert_matches!(
+                    result,
+                    ProbeResult::Failed(_),
                     "{case}, http2 {http2}: {result:?}"
                 );
             }

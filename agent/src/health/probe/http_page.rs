@@ -90,7 +90,7 @@ mod tests {
     async fn serve_http1(listener: TcpListener, (declared, sent, ending, _): Case) {
         let (mut connection, _) = listener.accept().await.unwrap();
         connection.read_buf(&mut Vec::with_capacity(1024)).await.unwrap();
-        let length = declared.map(|it| format!("Content-Length: {it}\r\n")).unwrap_or_default();
+        let length = declared.map_or_default(|it| format!("Content-Length: {it}\r\n"));
         let response = format!("HTTP/1.1 200 OK\r\n{length}\r\n{}", "x".repeat(sent));
         connection.write_all(response.as_bytes()).await.unwrap();
         match ending {

@@ -46,7 +46,7 @@ pub(crate) fn item_statuses(
             kind: kind(&tracker.target).to_owned(),
             name: name.clone(),
             result: result.name().to_owned(),
-            reason: warning.map(|it| error.unwrap_or_else(|| it.clone())).unwrap_or_default(),
+            reason: warning.map_or_default(|it| error.unwrap_or_else(|| it.clone())),
             since_unix_ms,
             mandatory: tracker.mandatory,
             weight: tracker.weight,

@@ -177,7 +177,7 @@ impl VipGroup {
         record: &mut GroupStatus,
     ) {
         let conflict = group.conflicting_address().map(|(address, mac)| {
-            let mac = mac.map(|mac| format!(" ({})", DisplayMac(mac))).unwrap_or_default();
+            let mac = mac.map_or_default(|mac| format!(" ({})", DisplayMac(mac)));
             format!("another host answers ARP or NDP for {address}{mac}")
         });
         let stranger = group.strangers(context.clock.now()).next().map(describe_stranger);

@@ -1,5 +1,6 @@
 //! Tests of Raft threads with real logs and an in-process transport. The vote gate is open unless a test covers it.
 
+use std::assert_matches;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
@@ -387,7 +388,7 @@ async fn startup_fails_on_uninitialized_log_or_entry_from_newer_version() {
         spawn(store, None, 0, Compaction::default(), Box::new(|_| ()), transport).unwrap_err()
     };
     let error = startup_error(5);
-    assert!(matches!(error, RaftError::Store(StoreError::Vacant { .. })), "{error:?}");
+    assert_matches!(error, RaftError::Store(StoreError::Vacant { .. }));
     assert!(error.hint().unwrap().contains("lvs-agent init"));
 
     let mut store = RedbStore::open(&fleet.log_path(NodeId(1))).unwrap();
@@ -408,7 +409,7 @@ async fn startup_fails_on_uninitialized_log_or_entry_from_newer_version() {
     store.write(&batch).unwrap();
     drop(store);
     let error = startup_error(1);
-    assert!(matches!(error, RaftError::Entry { index: 2, .. }), "{error:?}");
+    assert_matches!(error, RaftError::Entry { index: 2, .. });
     assert!(error.hint().unwrap().contains("upgrade"));
 }
 

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use lvsmesh_core::time::millis;
 use raft::{Raft, Storage};
 
 use super::inputs_and_effects::TICK_MS;
@@ -38,7 +39,7 @@ impl ElectionBackoff {
     /// Records a write, and starts a backoff if it persisted a new term. Uses the faster of the last two writes,
     /// because one slow write may only be a frozen disk.
     pub(super) fn record_write(&mut self, now: u64, latency: Duration, term: u64) {
-        let latency = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX) / TICK_MS;
+        let latency = millis(latency) / TICK_MS;
         let (previous_latency, previous_term) =
             std::mem::replace(&mut self.last_write_latency_and_term, (latency, term));
         if term > previous_term {

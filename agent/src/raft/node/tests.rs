@@ -4,6 +4,7 @@ mod early_send;
 mod idle_fleet;
 mod restored;
 
+use std::assert_matches;
 use std::collections::VecDeque;
 
 use lvsmesh_core::lease::GateRequest;
@@ -553,7 +554,7 @@ fn append_is_not_acknowledged_if_the_write_fails() {
             "{fault:?}: acknowledged what was not durable"
         );
         let error = node.flush(&mut effects).unwrap_err();
-        assert!(matches!(error, StoreError::GivenUp { .. }), "{fault:?}: it went on: {error}");
+        assert_matches!(error, StoreError::GivenUp { .. }, "{fault:?}: it went on: {error}");
     }
 }
 
@@ -603,7 +604,7 @@ fn node_returns_an_error_when_its_log_lacks_acknowledged_entries() {
     let heartbeat = fleet.in_flight.iter().find(|message| message.to == 2).unwrap().clone();
     let restored = fleet.hosts.get_mut(&2).unwrap().node.as_mut().unwrap();
     let error = restored.step(NodeInput::Message(Box::new(heartbeat))).unwrap_err();
-    assert!(matches!(error, StoreError::Regressed { .. }), "{error}");
+    assert_matches!(error, StoreError::Regressed { .. }, "{error}");
     assert!(restored.step(NodeInput::Campaign).is_err());
 }
 

@@ -5,6 +5,7 @@ mod faults;
 mod golden_encodings;
 mod large_snapshots;
 
+use std::assert_matches;
 use std::path::PathBuf;
 
 use prost::Message as _;
@@ -153,7 +154,7 @@ fn second_install_is_rejected<B: StoreFixture>() {
     drop(populated_store(&fixture));
     let mut store = fixture.open();
     let error = store.install(NodeId(7), None).unwrap_err();
-    assert!(matches!(error, StoreError::Occupied { id: NodeId(1), .. }), "{error}");
+    assert_matches!(error, StoreError::Occupied { id: NodeId(1), .. }, "{error}");
     assert_eq!(store.id(), Some(NodeId(1)));
 }
 
@@ -368,7 +369,7 @@ fn log_cannot_be_opened_twice() {
     let fixture = RedbFixture::new();
     let store = populated_store(&fixture);
     let error = RedbStore::open(&fixture.file()).unwrap_err();
-    assert!(matches!(error, StoreError::InUse { .. }), "{error:?}");
+    assert_matches!(error, StoreError::InUse { .. });
     assert!(error.to_string().contains("raft.redb"), "{error}");
     drop(store);
     fixture.open();
@@ -399,7 +400,7 @@ fn a_damaged_log_is_not_opened() {
         let error = RedbStore::open(&fixture.file())
             .err()
             .unwrap_or_else(|| panic!("{description}: opened"));
-        assert!(matches!(error, StoreError::Damaged { .. }), "{description}: {error:?}");
+        assert_matches!(error, StoreError::Damaged { .. }, "{description}: {error:?}");
         assert!(error.to_string().contains("raft.redb"), "{description}: {error}");
         assert!(error.hint().unwrap().contains("lvs-agent join"), "{description}: {error}");
     }
@@ -420,7 +421,7 @@ fn flipped_bit_is_detected_or_harmless() {
         std::fs::write(fixture.file(), bytes).unwrap();
         match RedbStore::open(&fixture.file()) {
             Err(error) => {
-                assert!(matches!(error, StoreError::Damaged { .. }), "byte {at}: {error:?}");
+                assert_matches!(error, StoreError::Damaged { .. }, "byte {at}: {error:?}");
                 refused += 1;
             }
             Ok(store) => assert_eq!(read_all_entries(&store), before, "byte {at} changed the log"),

@@ -1,5 +1,6 @@
 //! Tests of Raft streams over loopback, against a minimal peer server.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use lvsmesh_core::command::{Candidate, Command};
@@ -354,7 +355,7 @@ impl Host {
     async fn wait_for_status(&self, description: &str, predicate: impl FnMut(&RaftStatus) -> bool) {
         let mut status = self.raft.status.clone();
         let result = tokio::time::timeout(TEST_TIMEOUT, status.wait_for(predicate)).await;
-        assert!(matches!(result, Ok(Ok(_))), "{description}: {:?}", self.raft.status.borrow());
+        assert_matches!(result, Ok(Ok(_)), "{description}: {:?}", self.raft.status.borrow());
     }
 
     async fn shutdown(self) {

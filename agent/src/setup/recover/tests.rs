@@ -1,5 +1,6 @@
 //! Recovery tests on synthetic data directories.
 
+use std::assert_matches;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 
@@ -175,8 +176,8 @@ async fn recovery_is_refused_if_names_mismatch_or_voters_or_own_agent_still_run(
 
     let running = RedbStore::open(&log_path(&survivor.config.data_dir)).unwrap();
     let error = recovery_error("web", "n2").await;
-    assert!(matches!(error, RecoverError::Running { .. }), "{error}");
-    assert!(matches!(inspect(&survivor.config).unwrap_err(), RecoverError::Running { .. }));
+    assert_matches!(error, RecoverError::Running { .. }, "{error}");
+    assert_matches!(inspect(&survivor.config).unwrap_err(), RecoverError::Running { .. });
     drop(running);
     assert_eq!(survivor.identity().epoch, 0, "nothing was changed");
     assert_eq!(inspect(&survivor.config).unwrap().last, (4, 5));
@@ -191,14 +192,14 @@ async fn recovery_is_refused_on_an_empty_or_removed_node() {
     store.write(&Batch { entries: vec![removal], ..Batch::default() }).unwrap();
     drop(store);
     let error = force_new_fleet(&survivor.config, "web", "n2").await.unwrap_err();
-    assert!(matches!(error, RecoverError::Removed { id: NodeId(2) }), "{error}");
+    assert_matches!(error, RecoverError::Removed { id: NodeId(2) }, "{error}");
 
     std::fs::remove_file(&path).unwrap();
     let mut store = RedbStore::open(&path).unwrap();
     initial_log::join_in(&mut store, NodeId(2), &State::default()).unwrap();
     drop(store);
     let error = force_new_fleet(&survivor.config, "web", "n2").await.unwrap_err();
-    assert!(matches!(error, RecoverError::Empty), "{error}");
+    assert_matches!(error, RecoverError::Empty, "{error}");
 }
 
 #[tokio::test]

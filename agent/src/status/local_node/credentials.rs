@@ -35,7 +35,7 @@ impl LocalNode {
     /// Describes this node's certificate, the CAs that it trusts, and the CA keys that it has.
     fn certificate_status(&self) -> Option<v1::NodeCertificate> {
         let summary = self.credentials.as_ref()?.certificate_info();
-        let issuers = self.key_store.as_ref().map(KeyStore::issuers).unwrap_or_default();
+        let issuers = self.key_store.as_ref().map_or_default(KeyStore::issuers);
         Some(v1::NodeCertificate {
             node: self.identity.name.clone(),
             keys: issuers.iter().map(|issuer| issuer.pin().to_string()).collect(),

@@ -42,7 +42,7 @@ impl LocalNode {
         v1::Stall {
             longest_ms,
             tolerance_ms: millis(span.stall_tolerance()),
-            sufficient_profile: profile.map(Profile::name).unwrap_or_default().to_owned(),
+            sufficient_profile: profile.map_or_default(Profile::name).to_owned(),
         }
     }
 }

@@ -15,9 +15,8 @@ pub fn with_reverted_routing(state: &State) -> Option<State> {
     for vip in &mut document.vips {
         let old = before.get(&vip.name);
         // A prefix length implies a route to its network.
-        (vip.routes, vip.rules, vip.prefixes) = old
-            .map(|old| (old.routes.clone(), old.rules.clone(), old.prefixes.clone()))
-            .unwrap_or_default();
+        (vip.routes, vip.rules, vip.prefixes) =
+            old.map_or_default(|old| (old.routes.clone(), old.rules.clone(), old.prefixes.clone()));
     }
     (document != **state.declared_document()).then(|| {
         let (mut view, (author, message)) = (state.clone(), Default::default());

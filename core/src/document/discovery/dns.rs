@@ -129,7 +129,7 @@ pub(in super::super) fn validate_dns_server(
 
 /// Validates a DNS name. Lengths follow RFC 1035 §2.3.4. Underscores are allowed for SRV names (RFC 2782).
 pub(in super::super) fn validate_dns_name(path: &str, name: &str, findings: &mut Findings) {
-    let trimmed = name.strip_suffix('.').unwrap_or(name);
+    let trimmed = name.trim_suffix('.');
     let is_valid_char = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     let label = |label: &str| DNS_LABEL.contains(&label.len()) && label.chars().all(is_valid_char);
     if !DNS_NAME.contains(&trimmed.len()) {

@@ -56,7 +56,7 @@ impl<'a> Detail<'a> {
 
     /// Returns the real server, if the detail has only its address and `verb`.
     fn real_server_with(self, verb: &str) -> Option<SocketAddr> {
-        self.0.strip_prefix(REAL_SERVER_PREFIX)?.strip_suffix(verb)?.trim().parse().ok()
+        self.0.strip_circumfix(REAL_SERVER_PREFIX, verb)?.trim().parse().ok()
     }
 }
 

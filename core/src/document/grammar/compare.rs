@@ -97,7 +97,7 @@ pub(crate) fn format_list(values: &[impl ToString]) -> String {
 
 /// Formats ` LABEL VALUE` for a one-line description, or nothing if there is no value.
 pub(crate) fn optional_clause(label: &str, value: Option<&str>) -> String {
-    value.map_or_else(String::new, |value| format!(" {label} {value}"))
+    value.map_or_default(|value| format!(" {label} {value}"))
 }
 
 /// Formats ` LABEL [VALUES]` for a one-line description, or nothing if there are no values.

@@ -23,5 +23,4 @@ pub const WEIGHT: RangeInclusive<u64> = 0..=i32::MAX as u64;
 pub(crate) const DEFAULT_WEIGHT: u32 = 1;
 
 /// Valid intervals for discovery polling and health checks.
-pub const INTERVAL: RangeInclusive<Duration> =
-    Duration::from_millis(100)..=Duration::from_secs(3600);
+pub const INTERVAL: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_hours(1);

@@ -77,7 +77,7 @@ impl<T: Scalar> Field for Option<T> {
         self.iter().for_each(|it| it.check(path, kind, findings));
     }
     fn display_value(&self) -> String {
-        self.as_ref().map(T::text).unwrap_or_default()
+        self.as_ref().map_or_default(T::text)
     }
 }
 

@@ -67,8 +67,7 @@ pub(super) fn validate(path: &str, service: &Service, findings: &mut Findings) {
             findings.validate_count(&ports_path, "ports", marking.ports.len(), &MARKED_PORTS);
             let mut sorted: Vec<_> = marking.ports.iter().enumerate().collect();
             sorted.sort_by_key(|(_, range)| **range);
-            for pair in sorted.windows(2) {
-                let [(_, previous), (index, range)] = pair else { continue };
+            for [(_, previous), (index, range)] in sorted.array_windows() {
                 if range.first <= previous.last {
                     let message = format!("{range} overlaps {previous}");
                     findings

@@ -9,7 +9,7 @@ use crate::model::{Engine, Persistence, Service, text};
 
 /// Valid persistence timeouts, in whole seconds. The maximum is ipvsadm's (`MAX_TIMEOUT`, 31 days).
 pub(crate) const PERSISTENCE: RangeInclusive<Duration> =
-    Duration::ZERO..=Duration::from_secs(31 * 24 * 3600);
+    Duration::ZERO..=Duration::from_hours(31 * 24);
 
 /// Valid IPv6 prefix lengths for persistence (`ip_vs_ctl.c`, `ip_vs_add_service`).
 pub(crate) const PERSISTENCE_PREFIX: RangeInclusive<u64> = 1..=128;

@@ -1,5 +1,6 @@
 //! An empty value and an oversized list, for every key.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::strategy::ValueTree as _;
@@ -153,10 +154,8 @@ fn oversized_list_is_refused_unless_it_is_already_stored() {
         *find(&DOCUMENT, &mut tree, &name).unwrap() = Value::List(vec![item; key.max_items + 1]);
         let stored = decode_committed(&tree).unwrap();
         let faults = added_violations(&stored, &original);
-        assert!(
-            matches!(&faults[..], [only] if only.path.ends_with(key.name)),
-            "{name}: {faults:?}"
-        );
+        assert_matches!(&faults[..], [only] if only.path.ends_with(key.name),
+            "{name}: {faults:?}");
         assert_eq!(added_violations(&stored, &stored), [], "{name}");
     }
 }

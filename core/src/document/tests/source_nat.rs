@@ -1,5 +1,7 @@
 //! The keys `services[].source_nat` and `fleet.ipvs.notrack`.
 
+use std::assert_matches;
+
 use super::*;
 
 fn source_nat_document() -> Document {
@@ -40,7 +42,7 @@ fn source_nat_is_refused_where_it_cannot_work() {
 fn warnings_name_the_cost_and_the_affected_services() {
     let mut document = source_nat_document();
     let lines = advice(&document);
-    assert!(matches!(&lines[..], [line] if line.contains("do not see the clients'")), "{lines:?}");
+    assert_matches!(&lines[..], [line] if line.contains("do not see the clients'"), "{lines:?}");
     document.services.push(model::Service::new("direct", "web", 81, "web"));
     assert!(advice(&document).concat().contains("`ct state new` blocks direct"));
 }

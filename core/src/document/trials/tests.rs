@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::net::IpAddr;
 
 use super::*;
@@ -91,9 +92,7 @@ fn ending_a_trial_is_named_and_cannot_be_rolled_back() {
     let next = document([group("renamed", 1, false), group("db", 2, true)]);
     assert_eq!(change_faults(&current, &next), []);
     let warnings = change_warnings(&current, &next);
-    assert!(
-        matches!(&warnings[..], [it] if it.starts_with("vips/web: this change ends the trial"))
-    );
+    assert_matches!(&warnings[..], [it] if it.starts_with("vips/web: this change ends the trial"));
     assert_eq!(rollback_fault(&current, &next).unwrap().path, "vips[0].trial");
     assert_eq!(rollback_fault(&current, &document([group("db", 2, true)])), None);
 }

@@ -12,10 +12,10 @@ use crate::time::Mono;
 pub(crate) const CONFIRM_DELAY: Duration = Duration::from_millis(700);
 
 /// Time after taking the VIPs before real server reachability can move them, so that the first health checks finish.
-const HEALTH_CHECK_WARMUP: Duration = Duration::from_secs(60);
+const HEALTH_CHECK_WARMUP: Duration = Duration::from_mins(1);
 
 /// Minimum time between VIP moves caused by unreachable real servers: each director may reach a different half.
-const MIN_REAL_SERVER_MOVE_INTERVAL: Duration = Duration::from_secs(300);
+const MIN_REAL_SERVER_MOVE_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Flap damping delay after one VIP move. Doubles with each further move.
 const MIN_PENALTY: Duration = Duration::from_secs(2);
@@ -24,7 +24,7 @@ const MAX_PENALTY: Duration = Duration::from_secs(32);
 /// Maximum time for which a recovered director must stay healthy before a move. Clients may be failing meanwhile.
 const MAX_PROBATION: Duration = Duration::from_secs(8);
 /// Time without a move by this node after which the penalty is reset.
-const PENALTY_RESET_DELAY: Duration = Duration::from_secs(120);
+const PENALTY_RESET_DELAY: Duration = Duration::from_mins(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct BetterDirector {

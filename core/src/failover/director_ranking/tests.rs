@@ -16,7 +16,8 @@ fn parse_fitness(spec: &str) -> Fitness {
     for token in spec.split_whitespace() {
         match (token, token.split_at(1)) {
             ("fails", _) => {
-                fitness.programs = Programs::Fail(NodeFault::unclassified("haproxy is not running"))
+                fitness.programs =
+                    Programs::Fail(NodeFault::unclassified("haproxy is not running"));
             }
             ("starting", _) => fitness.programs = Programs::Unknown,
             ("misses", _) => fitness.real_servers.missed = differing(2),
@@ -25,7 +26,7 @@ fn parse_fitness(spec: &str) -> Fitness {
             ("drained", _) => fitness.drained = true,
             ("lowered", _) => fitness.score.adjustment = -20,
             ("partial", _) => {
-                fitness.groups["a"].incomplete = Some(NodeFault::unclassified("no IPv6"))
+                fitness.groups["a"].incomplete = Some(NodeFault::unclassified("no IPv6"));
             }
             ("disk", _) => fitness.log = Some("no space".into()),
             (_, ("-", group)) => {

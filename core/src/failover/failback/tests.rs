@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -36,8 +38,9 @@ fn immediate_policy_moves_after_two_consecutive_eligible_polls() {
         expected_wait(A, Until::Fit("it is unreachable".to_owned()))
     );
     assert_eq!(poll(500, eligible_observation(A)), expected_wait(A, Until::Proven(POLL_INTERVAL)));
-    assert!(
-        matches!(poll(1000, ineligible_observation(A)), Verdict::Wait(_)),
+    assert_matches!(
+        poll(1000, ineligible_observation(A)),
+        Verdict::Wait(_),
         "it was too early to be sure"
     );
     assert_eq!(poll(1500, eligible_observation(A)), expected_wait(A, Until::Proven(POLL_INTERVAL)));
@@ -98,8 +101,9 @@ fn failback_delay_resets_when_target_is_ineligible_restarts_or_misses_polls() {
             &[Observation { run, ..eligible_observation(A) }],
             false,
         );
-        assert!(
-            matches!(verdict, Verdict::Wait(Waiting { until: Until::Proven(_), .. })),
+        assert_matches!(
+            verdict,
+            Verdict::Wait(Waiting { until: Until::Proven(_), .. }),
             "{description}: {verdict:?}"
         );
     }
@@ -126,10 +130,7 @@ fn failback_waits_for_the_most_preferred_eligible_director() {
             &[eligible_observation(A), eligible_observation(B)],
             false,
         );
-        assert!(
-            matches!(&verdict, Verdict::Wait(Waiting { to: A, until: Until::Proven(_) })),
-            "{verdict:?}"
-        );
+        assert_matches!(&verdict, Verdict::Wait(Waiting { to: A, until: Until::Proven(_) }));
     }
     assert_eq!(
         machine.decide(

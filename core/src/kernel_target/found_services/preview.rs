@@ -116,7 +116,7 @@ fn describe(op: &Op, key: ServiceKey, view: &ServiceView) -> String {
             format!("would add {address}: {}", cause(address).unwrap_or(default))
         }
         TableAction::SetDestination(_, address, _) => {
-            let cause = cause(address).map(|it| format!(" ({it})")).unwrap_or_default();
+            let cause = cause(address).map_or_default(|it| format!(" ({it})"));
             format!("would change {address}: {}{cause}", op.reason)
         }
         TableAction::AddService(..)

@@ -1,5 +1,6 @@
 //! Tests for the defaults that move clients off a real server that no longer serves.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use super::*;
@@ -75,7 +76,7 @@ fn dropping_the_profile_announces_the_default_sysctl() {
     let current = with_sysctls(discovered_document(), SysctlProfile::Kernel, &[("drop_entry", 1)]);
     assert_eq!(connection_expiry_warnings(&current, &current), [""; 0]);
     let warnings = connection_expiry_warnings(&current, &reference_document());
-    assert!(matches!(&warnings[..], [warning] if warning.contains(EXPIRE)), "{warnings:?}");
+    assert_matches!(&warnings[..], [warning] if warning.contains(EXPIRE), "{warnings:?}");
 }
 
 #[test]

@@ -86,7 +86,7 @@ fn idle_connections_of_a_hashing_service_are_uncounted_for_one_timeout_after_a_t
     let uncounted = |document: &Document, from: &str, now_ms| {
         let (node, from) = ("lvs-2".to_owned(), from.to_owned());
         let events = [Event { unix_ms: 1000, node, from, ..Event::new(Kind::VipsMoved) }];
-        let timeout = Duration::from_secs(900);
+        let timeout = Duration::from_mins(15);
         services_with_uncounted_idle_connections(document, events.iter(), now_ms, timeout)
     };
     assert_eq!(uncounted(&document, "lvs-1", 900_999), [key(Protocol::Tcp, 80)].into());

@@ -18,7 +18,7 @@ const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 const FAILURE_THRESHOLD: u32 = 3;
 /// How long a script counts as a failing tracked item. A standby cannot test the script, so this limits failovers
 /// during a provider's outage.
-const PENALTY_DURATION: Duration = Duration::from_secs(300);
+const PENALTY_DURATION: Duration = Duration::from_mins(5);
 
 /// The condition under which a notify script runs.
 #[derive(Clone, Debug, PartialEq, Eq)]

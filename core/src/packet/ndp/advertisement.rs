@@ -151,6 +151,8 @@ impl Advertisement {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -227,7 +229,7 @@ mod tests {
         assert_eq!(Advertisement::decode(&frame), Ok(Advertisement::decode(&plain).unwrap()));
 
         frame[FRAME_LEN + 2] ^= 1;
-        assert!(matches!(Advertisement::decode(&frame), Err(DecodeError::Checksum { .. })));
+        assert_matches!(Advertisement::decode(&frame), Err(DecodeError::Checksum { .. }));
     }
 
     proptest! {

@@ -1,6 +1,7 @@
 //! Tests for a fleet with a named failover set. Pool `web` (port 80) serves the default set, and `db` (81) the set
 //! `db`, which lvs-3 may not hold.
 
+use std::assert_matches;
 use std::net::IpAddr;
 
 use super::*;
@@ -51,7 +52,7 @@ fn director_is_cut_off_only_for_the_set_whose_pool_it_does_not_reach() {
     let results = standby.tracker.routed(&standby.scheduler, &LocalFailures::new(), fleet.now);
     assert_eq!(Vec::from_iter(results.failures.keys()), ["db"]);
     assert_eq!(results.groups["web"], Reach::Good);
-    assert!(matches!(results.groups["db"], Reach::CutOff(_)), "{results:?}");
+    assert_matches!(results.groups["db"], Reach::CutOff(_), "{results:?}");
     let is_cut_off = ["default", "db"].map(|set| results.by_set[&SetName::new(set)].is_cut_off());
     assert_eq!(is_cut_off, [false, true]);
 }

@@ -35,7 +35,7 @@ fn has_good_read(result: &Discovered, replicated: &State) -> bool {
         Vec::from_iter(servers.filter(|it| !result.unlisted.contains(&it.socket_addr())))
     };
     result.status == SourceStatus::Synced
-        || listed(result) != replicated.discovered(&result.pool).map(listed).unwrap_or_default()
+        || listed(result) != replicated.discovered(&result.pool).map_or_default(listed)
 }
 
 impl Journal {
@@ -119,6 +119,6 @@ impl Journal {
             |it: &Discovered| (it.status == SourceStatus::Synced, has_good_read(it, replicated));
         let mut results = self.pending.iter().filter_map(Pending::discovery_result);
         let own = results.rfind(|it| it.pool == other.pool);
-        quality(other) > own.map(quality).unwrap_or_default()
+        quality(other) > own.map_or_default(quality)
     }
 }

@@ -1,5 +1,7 @@
 //! Tokens, operators and the audit log.
 
+use std::assert_matches;
+
 use super::*;
 use crate::command::Enrol;
 
@@ -101,7 +103,7 @@ fn only_successful_requests_are_audited() {
     let mut fleet = Fixture::new();
     let remove_unknown = Command::Remove { name: "z".into(), vacates: true };
     let outcome = fleet.apply_command(audited("node remove z", Some(remove_unknown)));
-    assert!(matches!(outcome, Outcome::Rejected(Rejection::UnknownNode { .. })), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Rejected(Rejection::UnknownNode { .. }));
     fleet.apply_command(audited("failover to a", None));
     fleet.apply_command(apply_document_command(document(&[3]), None));
     let again = || audited("", Some(apply_document_command(document(&[4]), None)));

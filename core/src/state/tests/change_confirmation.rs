@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use crate::command::{ConfirmationUpdate, UnconfirmedChange};
 
@@ -136,7 +138,7 @@ fn second_tentative_change_restarts_timer_and_keeps_rollback_target() {
     fleet.run_tentative(&document(&[4]), 300_000);
     // A rejected change does not confirm the pending one.
     let stale = fleet.apply_command(apply_document_command(document(&[9]), Some(1)));
-    assert!(matches!(stale, Outcome::Rejected(Rejection::Stale { .. })));
+    assert_matches!(stale, Outcome::Rejected(Rejection::Stale { .. }));
     fleet.apply_command(update_command(2, ConfirmationUpdate::Left(1000)));
     assert_eq!(fleet.run_tentative(&document(&[5]), 60_000), Outcome::Applied { revision: 3 });
     assert_eq!(fleet.run_tentative(&document(&[5]), 90_000), Outcome::Unchanged { revision: 3 });

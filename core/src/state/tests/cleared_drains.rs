@@ -1,5 +1,7 @@
 //! A change that adds an address ends the drains and overrides of an earlier server there.
 
+use std::assert_matches;
+
 use super::*;
 use crate::command::{Drain, Override, UnconfirmedChange, Verdict};
 
@@ -22,7 +24,7 @@ fn amend(state: &State, servers: &[u8], message: &str) -> Amend {
 
 fn change(fleet: &mut Fixture, servers: &[u8], message: &str) {
     let outcome = fleet.apply_command(Command::Amend(amend(&fleet.state, servers, message)));
-    assert!(matches!(outcome, Outcome::Applied { .. }), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Applied { .. });
 }
 
 fn drain(fleet: &mut Fixture, places: Vec<Place>) {

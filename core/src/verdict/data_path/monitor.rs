@@ -16,7 +16,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(14);
 /// Number of consecutive failures that cause a fault.
 const FAILURE_THRESHOLD: u32 = 3;
 /// Time after the last failed connection at which the failure count expires.
-const EVIDENCE_TTL: Duration = Duration::from_secs(60);
+const EVIDENCE_TTL: Duration = Duration::from_mins(1);
 /// Number of client addresses with stuck connections that outweighs a successful probe.
 const STUCK_CLIENT_THRESHOLD: usize = 3;
 /// Number of consecutive probes without a result after which earlier results no longer count. If none of them was sent,

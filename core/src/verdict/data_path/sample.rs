@@ -67,7 +67,7 @@ impl Sample {
             .collect();
         common.sort_unstable();
         // Random order swaps half of the neighbours. Reading a changing table swaps only a few.
-        let swapped = common.windows(2).filter(|pair| pair[0].1 > pair[1].1).count();
+        let swapped = common.array_windows().filter(|[first, second]| first.1 > second.1).count();
         let is_same_part = 8 * common.len() >= earlier.entries.len() && 4 * swapped <= common.len();
         is_same_part.then(|| common.last().map_or(0, |(position, _)| *position))
     }

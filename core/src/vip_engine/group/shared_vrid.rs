@@ -16,7 +16,7 @@ use crate::vip_engine::effect::GroupEffect;
 /// VRRP's default, which an unrelated master is likely to use.
 const DEFAULT_ADVERT_INTERVAL: Duration = Duration::from_secs(1);
 /// Silence after which an unrelated master has left the VRID. Until then, its backup may take over or it may restart.
-const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(60);
+const NEIGHBOUR_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Whether the group may use its VRID on the segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use crate::model::{Checksum, VrrpVersion};
 use crate::vip_engine::AddressClaim;
@@ -128,7 +130,7 @@ fn group_that_cannot_be_probed_is_unknown_without_adverts() {
     let mut director = Director::new([Vip { probe: false, ..web() }]);
     assert_eq!(director.observation().server, Server::Pending);
     assert_eq!(director.run(4000), [""; 0]);
-    assert!(matches!(director.observation().server, Server::Unknown(_)));
+    assert_matches!(director.observation().server, Server::Unknown(_));
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Tests with invalid packets and with packets captured from keepalived 2.2.7 (Debian 12, in a network namespace;
 //! source 10.88.0.2 or fe80::ff:fe00:a, VRID 51, priority 150).
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::super::{GROUP, GROUP_V6};
@@ -206,7 +208,7 @@ fn hmac_trailer_is_skipped_whether_or_not_the_checksum_covers_it() {
     assert_eq!(Advert::decode(&unknown, SOURCE, GROUP), Err(expected_error));
     let mut damaged = trailer_uncovered;
     damaged[2] = 1;
-    assert!(matches!(Advert::decode(&damaged, SOURCE, GROUP), Err(DecodeError::Checksum { .. })));
+    assert_matches!(Advert::decode(&damaged, SOURCE, GROUP), Err(DecodeError::Checksum { .. }));
 }
 
 #[test]

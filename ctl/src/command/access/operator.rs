@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use lvsmesh_core::model::text::parse_duration;
+use lvsmesh_core::time::millis;
 use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::control_client::ControlClient;
 use rcgen::{CertificateParams, KeyPair};
@@ -122,12 +123,8 @@ async fn create_operator(
         return Err(Failure::failed(format!("{display_path} already exists")).with_hint(hint));
     }
     let (key, csr) = generate_key()?;
-    let request = v1::CreateOperatorRequest {
-        name,
-        role,
-        lifetime_ms: u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX),
-        request: csr,
-    };
+    let request =
+        v1::CreateOperatorRequest { name, role, lifetime_ms: millis(lifetime), request: csr };
     let response =
         client.call_mutating(Retry::Never, request, ControlClient::create_operator).await?;
     let login = login_file(&response, &key);
@@ -206,8 +203,8 @@ mod tests {
 
     #[test]
     fn lifetime_accepts_days() {
-        assert_eq!(parse_lifetime("30d"), Ok(Duration::from_secs(30 * 86_400)));
-        assert_eq!(parse_lifetime("8h"), Ok(Duration::from_secs(8 * 3600)));
+        assert_eq!(parse_lifetime("30d"), Ok(Duration::from_hours(30 * 24)));
+        assert_eq!(parse_lifetime("8h"), Ok(Duration::from_hours(8)));
         for invalid in ["0d", "d", "-1d", "30", "99999999999d"] {
             assert!(parse_lifetime(invalid).is_err(), "{invalid}");
         }

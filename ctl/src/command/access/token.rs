@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use lvsmesh_core::time::millis;
 use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::control_client::ControlClient;
 use serde::Serialize;
@@ -77,13 +78,8 @@ impl Token {
 
 async fn create_token(client: &Client, format: Format, args: Create) -> Result<Outcome, Failure> {
     let Create { roles, uses, lifetime, name, from } = args;
-    let request = v1::CreateTokenRequest {
-        roles,
-        uses,
-        lifetime_ms: u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX),
-        names: name,
-        from,
-    };
+    let request =
+        v1::CreateTokenRequest { roles, uses, lifetime_ms: millis(lifetime), names: name, from };
     let response = client.call_mutating(Retry::Never, request, ControlClient::create_token).await?;
     let text = format_output(format, &response, || render::token::join_command(&response))?;
     let is_for_director = response.token.iter().flat_map(|it| &it.roles).any(|it| it == "director");

@@ -100,8 +100,7 @@ impl ChangeRequest {
         let (response, trial) = self.send(client).await?;
         let mode = if dry_run { RunMode::DryRun } else { RunMode::Commit };
         let json = Json { trial: trial.clone(), ..result_json(&response, mode) };
-        let pending_note =
-            || trial.as_ref().map(pending_change::rollback_notice).unwrap_or_default();
+        let pending_note = || trial.as_ref().map_or_default(pending_change::rollback_notice);
         let stdout =
             format_output(format, &json, || render_result(&response, mode) + &pending_note())?;
         if cuts && response.cut.is_empty() {

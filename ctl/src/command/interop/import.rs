@@ -256,7 +256,7 @@ fn render_import(
     let (stdout, message) = match (document.vips.is_empty(), report.errors.is_empty()) {
         (false, true) => {
             let exit_code = inexact.as_ref().map_or(Exit::Success, |it| it.exit_code);
-            let stderr = stderr + &inexact.map(|it| it.render()).unwrap_or_default();
+            let stderr = stderr + &inexact.map_or_default(|it| it.render());
             return Ok(Outcome { stdout, stderr, exit_code });
         }
         (false, false) => (stdout, "the document is incomplete"),

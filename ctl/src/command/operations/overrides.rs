@@ -127,6 +127,6 @@ mod tests {
             let words = std::iter::once("lvsctl").chain(line.split(' '));
             assert_eq!(Args::parse_with_subcommand_name(words).is_ok(), valid, "{line}");
         }
-        assert_eq!(parse_duration_with_days("7d"), Ok(Duration::from_secs(7 * 24 * 3600)));
+        assert_eq!(parse_duration_with_days("7d"), Ok(Duration::from_hours(7 * 24)));
     }
 }

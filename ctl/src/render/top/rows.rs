@@ -80,7 +80,7 @@ impl Row {
     pub(super) fn format_line(&self, widths: Widths) -> String {
         let Self { name, state, traffic, .. } = self;
         let Widths { name: name_width, state: state_width } = widths;
-        let values = traffic.map_or_else(String::new, |traffic| {
+        let values: String = traffic.map_or_default(|traffic| {
             Column::ALL.iter().map(|it| format!("{:>11}", format_si(it.value(&traffic)))).collect()
         });
         format!("{name:<name_width$}  {state:<state_width$}{values}")

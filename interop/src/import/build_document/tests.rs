@@ -75,8 +75,7 @@ fn invalid_objects_are_dropped_and_reported() {
     let addresses: Vec<_> = document.vips.iter().flat_map(|vip| &vip.addresses).collect();
     assert_eq!(addresses, [&IpAddr::from([10, 0, 0, 1])]);
     assert!(document.services.iter().any(|service| service.name == "imported-80"));
-    let note_for =
-        |id: usize| outcomes.get(id).map(|(_, note)| note.to_owned()).unwrap_or_default();
+    let note_for = |id: usize| outcomes.get(id).map_or_default(|(_, note)| note.to_owned());
     assert!(note_for(20).contains("127.0.0.1 is a loopback address"), "{}", note_for(20));
     assert!(note_for(31).contains("255.255.255.255"), "{}", note_for(31));
     assert_eq!(note_for(10), "");

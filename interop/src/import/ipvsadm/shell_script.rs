@@ -98,7 +98,7 @@ impl ScriptExpander<'_> {
             });
             let (body, rest) = lines.split_at(end.unwrap_or(0));
             lines = rest;
-            let list = list.strip_suffix("do").unwrap_or(list).trim().trim_end_matches(';');
+            let list = list.trim_suffix("do").trim().trim_end_matches(';');
             let values = if let Some(words) = self.expand_variables(list).filter(|_| end.is_some())
             {
                 words.split_whitespace().map(|it| Some(it.to_owned())).collect()

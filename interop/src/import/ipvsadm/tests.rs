@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use lvsmesh_core::document::faults;
 use proptest::prelude::*;
 
@@ -102,7 +104,7 @@ fn lost_service_is_an_error_but_other_lost_lines_are_not() {
     let text = "-A -t 192.0.2.1:80 -s rr\n-A -t 192.0.2.1:80 -s rr\niptables -A INPUT -j ACCEPT\n\
                 ipvsadm -A -t 192.0.2.1:81 -s warp\n";
     let errors = import("r", text, &sample_settings()).report.errors;
-    assert!(matches!(&errors[..], [error] if error.starts_with("r:4: ")), "{errors:?}");
+    assert_matches!(&errors[..], [error] if error.starts_with("r:4: "), "{errors:?}");
 }
 
 #[test]
@@ -121,10 +123,8 @@ fn dump_with_only_marks_is_imported_with_an_address_from_the_settings() {
     assert_eq!(ipvsadm::export(&document).text, text);
 
     let errors = import_with(&["192.0.2.100", "127.0.0.1"]).report.errors;
-    assert!(
-        matches!(&errors[..], [error] if error.contains("127.0.0.1 is a loopback")),
-        "{errors:?}"
-    );
+    assert_matches!(&errors[..], [error] if error.contains("127.0.0.1 is a loopback"),
+        "{errors:?}");
 }
 
 #[test]

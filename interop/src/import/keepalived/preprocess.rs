@@ -381,7 +381,7 @@ impl<'a> Reader<'a> {
         line.match_indices('$').find_map(|(start, _)| {
             let rest = &line[start + 1..];
             // The scan ends with the name, so a line with many `$` takes linear time.
-            let inner = rest.strip_prefix('{').unwrap_or(rest);
+            let inner = rest.trim_prefix('{');
             let (name, after) =
                 inner.split_at(inner.find(|c| !is_parameter_name_char(c)).unwrap_or(inner.len()));
             let length = if rest.starts_with('{') {

@@ -235,7 +235,9 @@ fn changes_table(line: &str) -> bool {
     };
     let words: Vec<&str> = split_words(line).collect();
     words.iter().any(|word| file_name(word) == "ipvsadm-restore")
-        || words.windows(2).any(|pair| is_program(pair[0], "ipvsadm") && is_change(pair[1]))
+        || words
+            .array_windows()
+            .any(|[program, option]| is_program(program, "ipvsadm") && is_change(option))
 }
 
 /// Whether a line adds or deletes an address with `ip` or `ifconfig`, either of which may be in a variable.

@@ -22,6 +22,6 @@ impl SourcePositions {
 
     /// Formats the position of statement `id`, such as `keepalived.conf:12`.
     pub(super) fn describe(&self, id: usize) -> String {
-        self.0.get(&id).map(ToString::to_string).unwrap_or_default()
+        self.0.get(&id).map_or_default(ToString::to_string)
     }
 }

@@ -19,7 +19,7 @@ use crate::import::intermediate_model::Entry;
 use crate::import::statement_results::Outcomes;
 
 /// keepalived's default persistence timeout (keepalived.conf(5)).
-const DEFAULT_PERSISTENCE_TIMEOUT: Duration = Duration::from_secs(360);
+const DEFAULT_PERSISTENCE_TIMEOUT: Duration = Duration::from_mins(6);
 
 /// Returns one entry for each address and firewall mark of a virtual server.
 pub(super) fn build_entries(server: &VirtualServerConfig, outcomes: &mut Outcomes) -> Vec<Entry> {

@@ -1,5 +1,7 @@
 //! These tests use the generic netlink controller, which exists on every kernel and needs no privileges.
 
+use std::assert_matches;
+
 use super::super::codec::encode_attribute;
 use super::*;
 
@@ -47,7 +49,7 @@ async fn lost_responses_fail_the_whole_batch_with_enobufs() {
     socket.handle.socket_ref().set_rx_buf_sz(1).unwrap();
     let requests: Vec<_> = (0..MAX_BATCH_LEN).map(|_| get_family_request("nlctrl")).collect();
     for outcome in socket.submit(&requests).await {
-        assert!(matches!(outcome, Err(Failure::Errno(Errno::ENOBUFS))), "{outcome:?}");
+        assert_matches!(outcome, Err(Failure::Errno(Errno::ENOBUFS)));
     }
     socket.handle.socket_ref().set_rx_buf_sz(1 << 18).unwrap();
     assert_eq!(

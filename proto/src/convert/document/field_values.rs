@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::text;
+use lvsmesh_core::time::millis;
 
 use crate::v1;
 
@@ -43,5 +44,5 @@ fn pool_check(wire: &v1::Pool) -> Option<Value> {
 }
 
 pub(super) fn to_millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+    millis(duration)
 }

@@ -21,8 +21,8 @@ impl From<&Pool> for v1::Pool {
             more_checks: pool.checks.iter().skip(1).map(Into::into).collect(),
             min_healthy: pool.min_healthy,
             sorry: pool.sorry_pool().unwrap_or_default().to_owned(),
-            quorum: sorry.map(|sorry| sorry.quorum).unwrap_or_default(),
-            hysteresis: sorry.map(|sorry| sorry.hysteresis).unwrap_or_default(),
+            quorum: sorry.map_or_default(|sorry| sorry.quorum),
+            hysteresis: sorry.map_or_default(|sorry| sorry.hysteresis),
             // The default is left unset, so that stored bytes and state hashes stay the same.
             on_failure: match pool.on_failure {
                 OnFailure::Remove => v1::OnFailure::Unspecified,
@@ -35,7 +35,7 @@ impl From<&Pool> for v1::Pool {
                 NewServers::Auto => v1::NewServers::Auto,
             }
             .into(),
-            slow_start_ms: pool.slow_start.map(to_millis).unwrap_or_default(),
+            slow_start_ms: pool.slow_start.map_or_default(to_millis),
             suspect: (!pool.suspect).then_some(false),
         }
     }

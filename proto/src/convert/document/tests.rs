@@ -121,7 +121,7 @@ fn document_keys_match_protobuf_fields() {
 
     for object in document::objects() {
         let message = file.message_type.iter().find(|message| message.name() == object.name);
-        let strip_unit = |name: &str| name.strip_suffix("_ms").unwrap_or(name).to_owned();
+        let strip_unit = |name: &str| name.trim_suffix("_ms").to_owned();
         let fields: Vec<_> =
             message.unwrap().field.iter().map(|field| strip_unit(field.name())).collect();
         // In the document, `more_checks` is part of the `check` list.

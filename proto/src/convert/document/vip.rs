@@ -22,7 +22,7 @@ impl From<&Routed> for v1::Routed {
 }
 
 fn to_string_or_empty(value: Option<impl ToString>) -> String {
-    value.map(|value| value.to_string()).unwrap_or_default()
+    value.map_or_default(|value| value.to_string())
 }
 
 impl From<&VipRoute> for v1::VipRoute {

@@ -28,7 +28,7 @@ impl From<&Operator> for internal::Operator {
             name: operator.name.clone(),
             role: operator.role.to_string(),
             key: operator.key.to_vec(),
-            ahead_by: operator.ahead_by.map(Vec::from).unwrap_or_default(),
+            ahead_by: operator.ahead_by.map_or_default(Vec::from),
             start_unix_ms: operator.start_ms.unwrap_or_default(),
             end_unix_ms: operator.end_ms,
             author: operator.author.clone(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use lvsmesh_core::command::{RemovalDrain, RemovalId};
 use lvsmesh_core::model::{Document, Fleet, Pool, PoolSource, RealServer};
 use lvsmesh_core::state::Removal;
+use lvsmesh_core::time::millis;
 
 use super::common_types::{decode_all, parse_field};
 use super::document_delta::decode_index;
@@ -17,7 +18,7 @@ pub(super) fn encode_drain(drain: RemovalDrain) -> Option<u64> {
     match drain {
         RemovalDrain::Cut => None,
         RemovalDrain::Default | RemovalDrain::DefaultAndPersistent => Some(0),
-        RemovalDrain::For(time) => Some(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+        RemovalDrain::For(time) => Some(millis(time)),
     }
 }
 

@@ -52,7 +52,7 @@ pub(super) fn snapshot_without_history(parts: Parts) -> internal::Snapshot {
         level: 0,
         applied: parts.applied,
         fleet: parts.fleet,
-        fleet_id: parts.fleet_id.map(|id| id.to_string()).unwrap_or_default(),
+        fleet_id: parts.fleet_id.map_or_default(|id| id.to_string()),
         recent_changes: recent_changes::encode(&parts.recent_changes),
         revision: parts.history.summaries().next_back().map_or(0, |last| last.revision),
         history: Vec::new(),

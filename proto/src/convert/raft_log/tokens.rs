@@ -21,7 +21,7 @@ impl From<&Token> for internal::Token {
             is_shared: token.is_shared,
             end_unix_ms: token.end_ms,
             names: token.names.clone(),
-            from: token.from.map_or_else(String::new, |network| network.to_string()),
+            from: token.from.map_or_default(|network| network.to_string()),
             author: token.author.clone(),
         }
     }
@@ -55,7 +55,7 @@ impl From<&Token> for v1::Token {
             uses: token.uses,
             end_unix_ms: token.end_ms,
             names: token.names.clone(),
-            from: token.from.map_or_else(String::new, |network| network.to_string()),
+            from: token.from.map_or_default(|network| network.to_string()),
             author: token.author.clone(),
         }
     }
@@ -75,7 +75,7 @@ impl From<&Enrol> for internal::Enrol {
             token: enrol.token.clone(),
             candidate: Some((&enrol.candidate).into()),
             key: enrol.key.to_vec(),
-            from: enrol.from.map_or_else(String::new, |address| address.to_string()),
+            from: enrol.from.map_or_default(|address| address.to_string()),
             unix_ms: enrol.unix_ms,
         }
     }

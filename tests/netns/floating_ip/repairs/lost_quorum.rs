@@ -1,5 +1,6 @@
 //! The manual's procedure for a lost quorum: one of three machines goes on alone, and the other two return.
 
+use std::assert_matches;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ impl Scene {
         steps(self);
         new_clients.wait_until_served_by(B);
         let runs = capture.responder_runs(VIP);
-        assert!(matches!(&runs[..], [(name, _)] if name == B), "{runs:?}");
+        assert_matches!(&runs[..], [(name, _)] if name == B, "{runs:?}");
         let requests = self.fleet.client.requests().split_off(first_request);
         let results = requests.into_iter().map(|it| it.result);
         let unexpected: Vec<_> = results.filter(|result| result.as_deref() != Ok(B)).collect();

@@ -110,7 +110,7 @@ impl Instance {
         {
             let listed = self.addresses.iter().filter(|it| it.is_excluded == is_excluded);
             let line = |it: &VirtualAddress| {
-                let prefix = it.prefix.map(|length| format!("/{length}")).unwrap_or_default();
+                let prefix = it.prefix.map_or_default(|length| format!("/{length}"));
                 format!("{}{prefix}{}", it.address, it.options)
             };
             lines.push(block(keyword, listed.map(line)));

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use lvsmesh_core::pki::join_tokens::JoinTokens;
@@ -35,8 +36,10 @@ impl Listener {
             addressed_node: None,
             sender: None,
         };
-        let view =
-            FleetView { state: Arc::clone(&self.state.borrow().state), ..FleetView::default() };
+        let view = KnownMembers {
+            state: Arc::clone(&self.state.borrow().state),
+            ..KnownMembers::default()
+        };
         self.authorization.authorize(&mut call, &view)
     }
 }
@@ -146,7 +149,7 @@ fn each_role_can_call_only_its_permitted_rpcs() {
             Some(&issue_der(&issuer, &[ada, wrong])),
             None,
         );
-        assert!(matches!(decision, Err(CallError::NoIdentity(_))), "{wrong}: {decision:?}");
+        assert_matches!(decision, Err(CallError::NoIdentity(_)), "{wrong}: {decision:?}");
     }
 }
 
@@ -239,10 +242,10 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
         Some(&server),
         forwarded_as(Admin),
     );
-    assert!(matches!(decision, Err(CallError::NoOperator { .. })), "{decision:?}");
+    assert_matches!(decision, Err(CallError::NoOperator { .. }));
     let decision =
         authorization.authorize_without_identity_headers(status_path, Some(&other), None);
-    assert!(matches!(decision, Err(CallError::Stranger { .. })), "{decision:?}");
+    assert_matches!(decision, Err(CallError::Stranger { .. }));
     // A real server's certificate allows changes to its own machine and non-secret reads.
     let calls = RPCS.into_iter().filter(|rpc| !rpc.path.starts_with("/lvsmesh.internal."));
     let viewer_rpc_count = calls.clone().filter(|rpc| rpc.access == Role(Viewer)).count();
@@ -264,7 +267,7 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
         );
     }
     let decision = authorization.authorize_without_identity_headers(control, None, None);
-    assert!(matches!(decision, Err(CallError::NoCertificate)), "{decision:?}");
+    assert_matches!(decision, Err(CallError::NoCertificate));
     // A removed machine can only find out that it was removed, or join again.
     let removed = der("spiffe://web/node/gone");
     let open = RPCS.into_iter().filter(|rpc| {

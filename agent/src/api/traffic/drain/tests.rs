@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use crate::fixtures::TestFleet;
 
@@ -55,7 +57,7 @@ fn reported_address_follows_an_operators_drain_but_not_the_nodes_own() {
     assert_eq!(places, registered);
     let own =
         restrict_to_own_addresses(&fleet.state, "web-1", vec![reported], DrainsByOthers::Skip, "");
-    assert!(matches!(own, Err(CallError::NotOwn { .. })));
+    assert_matches!(own, Err(CallError::NotOwn { .. }));
 }
 
 #[test]

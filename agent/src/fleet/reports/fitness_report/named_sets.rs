@@ -103,6 +103,6 @@ fn decode_entry(entry: &SetFitness, default_set: &Fitness) -> SetReport {
         is_outdated: has_flag(FLAG_OUTDATED),
         programs: failure.map_or(programs, Programs::Fail),
         score,
-        real_servers: entry.opinion.clone().map(HealthView::from).unwrap_or_default(),
+        real_servers: entry.opinion.clone().map_or_default(HealthView::from),
     }
 }

@@ -15,7 +15,7 @@ impl From<MemberReport> for SelfResponse {
             fitness: Some(report.fitness().into()),
             faults: faults(&report),
             vips_attached: report.served.iter().map(ToString::to_string).collect(),
-            unleased: report.unleased.map(Unleased::name).unwrap_or_default().to_owned(),
+            unleased: report.unleased.map_or_default(Unleased::name).to_owned(),
             opinion: report.health.as_ref().map(Into::into),
             ..Self::default()
         };

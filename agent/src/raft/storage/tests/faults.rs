@@ -1,5 +1,7 @@
 //! Tests of the redb store under device faults: a power cut at any byte, a full disk at any write, and failed syncs.
 
+use std::assert_matches;
+
 use raft::eraftpb::HardState;
 
 use super::device::{
@@ -141,14 +143,15 @@ fn store_keeps_its_data_and_rejects_writes_when_disk_fills_mid_write() {
                 break;
             };
             failures += 1;
-            assert!(
-                matches!(error, StoreError::Io { .. }),
+            assert_matches!(
+                error,
+                StoreError::Io { .. },
                 "{description}, operation {failing_op}: {error}"
             );
             // The disk has space again, but the store must reject writes because the failed write's result is unknown.
             fixture.0.set_fault(DeviceFault::None);
             let error = write(&mut store).unwrap_err();
-            assert!(matches!(error, StoreError::GivenUp { .. }), "{description}: {error}");
+            assert_matches!(error, StoreError::GivenUp { .. }, "{description}: {error}");
             assert!(error.hint().unwrap().contains("check the disk"));
             let after_power_cut = fixture.0.synced_image();
             drop(store);
@@ -194,7 +197,7 @@ fn vote_is_stored_after_restart_when_disk_is_too_full_for_appends() {
         }
         assert!(written < 100_000, "it grows without growing");
     };
-    assert!(matches!(error, StoreError::Io { .. }), "{error}");
+    assert_matches!(error, StoreError::Io { .. }, "{error}");
     assert!(
         std::error::Error::source(&error).unwrap().to_string().contains("No space left"),
         "{error:?}"
@@ -217,10 +220,10 @@ fn store_rejects_further_writes_after_a_failed_sync() {
         let before = store_contents(&store);
         fixture.0.set_fault(DeviceFault::FailNextSync);
         let error = write(&mut store).unwrap_err();
-        assert!(matches!(error, StoreError::Io { .. }), "{description}: {error}");
+        assert_matches!(error, StoreError::Io { .. }, "{description}: {error}");
         // A second sync would succeed without restoring the pages that the first one lost.
         let error = write(&mut store).unwrap_err();
-        assert!(matches!(error, StoreError::GivenUp { .. }), "{description}: {error}");
+        assert_matches!(error, StoreError::GivenUp { .. }, "{description}: {error}");
         let survived = fixture.0.synced_image();
         drop(store);
         let store = open_on_device(&Device::from_image(survived)).unwrap();

@@ -2,6 +2,8 @@
 
 mod new_addresses;
 
+use std::assert_matches;
+
 use super::*;
 use crate::change::preview::tests::{apply, directors, document, fleet_with, ip, servers};
 use crate::change::preview::{Impact, ProjectedState, tried_client_effects};
@@ -81,8 +83,7 @@ impl Case {
     ) -> Vec<(Impact, String)> {
         let report = |(director, assignment): (NodeId, Assignment)| {
             let checks = self.plan.checks(&assignment).filter_map(|it| {
-                let result =
-                    passes(director, it.real_server)?.then_some(()).ok_or_else(|| "404".to_owned());
+                let result = passes(director, it.real_server)?.ok_or_else(|| "404".to_owned());
                 Some(((it.pool.to_owned(), it.real_server), result))
             });
             let syns =
@@ -244,7 +245,7 @@ fn large_pool_is_sampled_and_does_not_crowd_out_a_small_one() {
     assert_eq!(case.checked_servers().len(), 2 + SAMPLE_LEN);
     let effects = case.effects_by(|_, _| Some(false), |_| None);
     let outages: Vec<_> = effects.iter().filter(|(impact, _)| *impact == Impact::Outage).collect();
-    assert!(matches!(outages[..], [(_, line)] if line.starts_with("service http ")), "{effects:?}");
+    assert_matches!(outages[..], [(_, line)] if line.starts_with("service http "), "{effects:?}");
 }
 
 #[test]

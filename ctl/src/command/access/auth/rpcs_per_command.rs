@@ -106,7 +106,7 @@ pub(super) const ALL_COMMANDS: &[CommandRpcs] = &[
 impl CommandRpcs {
     /// Looks up a command by name, with or without the `lvsctl ` prefix.
     pub(super) fn find_by_name(name: &str) -> Option<&'static Self> {
-        let name = name.strip_prefix("lvsctl ").unwrap_or(name);
+        let name = name.trim_prefix("lvsctl ");
         ALL_COMMANDS.iter().find(|verb| verb.name == name)
     }
 

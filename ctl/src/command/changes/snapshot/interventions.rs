@@ -4,6 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::command::{Drain, Override, Place, Verdict};
 use lvsmesh_core::state::State;
+use lvsmesh_core::time::millis;
 use lvsmesh_proto::backup::Backup;
 use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::control_client::ControlClient;
@@ -24,7 +25,7 @@ pub(super) struct Interventions<'a> {
 impl<'a> Interventions<'a> {
     pub(super) fn of(backup: &'a Backup) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Self::at(&backup.state, u64::try_from(now.as_millis()).unwrap_or(u64::MAX))
+        Self::at(&backup.state, millis(now))
     }
 
     fn at(state: &'a State, unix_ms: u64) -> Self {

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use lvsmesh_core::model::Document;
+use lvsmesh_core::time::millis;
 use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::control_client::ControlClient;
 
@@ -83,7 +84,7 @@ impl ChangeOptions {
     }
 
     pub(super) fn drain_ms(&self) -> Option<u64> {
-        self.drain.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+        self.drain.map(millis)
     }
 
     pub(super) fn file_revision(&self) -> Option<u64> {
@@ -149,7 +150,7 @@ impl ChangeRequest {
             return Ok((client.apply(request).await?, None));
         };
         let retry = Retry::for_request_id(&request.request_id).unless_dry_run(request.dry_run);
-        let confirm_within_ms = u64::try_from(confirm_within.as_millis()).unwrap_or(u64::MAX);
+        let confirm_within_ms = millis(confirm_within);
         let request = v1::ApplyOnTrialRequest { change: Some(request), confirm_within_ms };
         let response = client.call_mutating(retry, request, ControlClient::apply_on_trial).await?;
         let change = response.change.unwrap_or_default();

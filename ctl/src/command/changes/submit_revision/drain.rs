@@ -16,7 +16,7 @@ use crate::output::print_stderr;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Time for the fleet to elect a leader, and to end a drain that has run out.
-const MARGIN: Duration = Duration::from_secs(60);
+const MARGIN: Duration = Duration::from_mins(1);
 
 /// Fails if the change from `base` to `document` would cut connections at once. The leader refuses that too, but
 /// without the remedy.

@@ -32,7 +32,7 @@ pub(crate) enum WaitUntil {
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A rollout that takes longer than this is assumed to be stuck.
-const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+const ROLLOUT_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Maximum wait for a fault to end. A host that answers for a VIP and sends no advert for this long is not a VRRP
 /// master, and an automatic rollback comes earlier.

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document::{self, Value};
 use lvsmesh_core::model::Document;
+use lvsmesh_core::time::millis;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
@@ -37,7 +38,7 @@ pub(crate) struct Bundle {
 impl Bundle {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let timestamp = time(u64::try_from(now.as_millis()).unwrap_or_default());
+        let timestamp = time(millis(now));
         let client = options.client()?;
         let (fleet, files, missing) = collect_bundle(&client, &timestamp).await?;
         let folder = format!("lvsmesh-{fleet}-{}", timestamp.replace([':', '-'], ""));

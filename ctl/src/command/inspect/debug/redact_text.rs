@@ -60,7 +60,7 @@ impl Redactor {
         for (pattern, replacement) in &self.patterns_and_replacements {
             bytes = pattern.replace_all(&bytes, replacement.as_bytes()).into_owned();
         }
-        String::from_utf8_lossy(&bytes).into_owned()
+        String::from_utf8_lossy_owned(bytes)
     }
 }
 

@@ -58,7 +58,7 @@ pub(super) fn serve(
 }
 
 fn parse_oid(text: &str) -> Option<Vec<u32>> {
-    text.strip_prefix('.').unwrap_or(text).split('.').map(|part| part.parse().ok()).collect()
+    text.trim_prefix('.').split('.').map(|part| part.parse().ok()).collect()
 }
 
 fn format_object(object: Option<(Vec<u32>, Value)>) -> String {

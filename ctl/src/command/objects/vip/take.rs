@@ -23,7 +23,7 @@ const OBSTACLE_MARGIN: Duration = Duration::from_secs(2);
 /// Further time for the claim. It covers an election, and the 10 s after which a failed contest is repeated.
 const CLAIM_MARGIN: Duration = Duration::from_secs(16);
 /// Maximum wait for a director that has yet to apply the document, or to run a mandatory item or a health check.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
+const STARTUP_TIMEOUT: Duration = Duration::from_mins(2);
 
 pub(super) async fn run(
     client: &Client,

@@ -77,7 +77,7 @@ impl Remaining {
         drained: &BTreeSet<&str>,
     ) {
         const UDP: u32 = 17;
-        let key = ServiceKey::try_from(service).map(|key| key.to_string()).unwrap_or_default();
+        let key = ServiceKey::try_from(service).map_or_default(|key| key.to_string());
         let counted = table.count.as_ref().and_then(|count| count.services.get(&key));
         let name = counted.map_or(&key, |it| &it.name);
         let is_udp = service.protocol == UDP || counted.is_some_and(|it| it.udp);

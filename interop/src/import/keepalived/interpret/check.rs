@@ -87,7 +87,7 @@ impl Timing {
 
     /// Applies the timing to `check`. Unset values get the defaults for its kind from keepalived.conf(5).
     fn apply_to_check(self, check: model::Check) -> model::Check {
-        let interval = self.interval.unwrap_or(Duration::from_secs(60));
+        let interval = self.interval.unwrap_or(Duration::from_mins(1));
         let (retries, delay_before_retry) = if check.kind == CheckKind::Dns {
             (3, interval)
         } else if check.kind == CheckKind::Command {

@@ -22,7 +22,7 @@ impl GarpSettings {
     /// Applies `node` if it is a gratuitous ARP statement, with or without the `vrrp_` prefix.
     pub(super) fn apply_statement(&mut self, node: &Node, outcomes: &mut Outcomes) {
         let keyword = node.keyword();
-        match keyword.strip_prefix("vrrp_").unwrap_or(keyword) {
+        match keyword.trim_prefix("vrrp_") {
             "garp_master_repeat" => {
                 self.repeat_count = value::parse_number(node, 1, u32::MAX, outcomes);
             }

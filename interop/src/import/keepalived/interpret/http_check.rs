@@ -53,8 +53,7 @@ fn parse_url(
     }
     // If `path` could not be imported, the empty one reduces the check to a test of the port.
     let url_host;
-    (url_host, page.path) =
-        url.child("path").map(|node| parse_path(node, outcomes)).unwrap_or_default();
+    (url_host, page.path) = url.child("path").map_or_default(|node| parse_path(node, outcomes));
     let own_host = child_value(url, "virtualhost").or_else(|| child_value(block, "virtualhost"));
     let header = url_host.or(own_host).or(inherited.real_server).or(inherited.virtual_server);
     page.headers.extend(header.map(|value| Header {
@@ -99,7 +98,7 @@ fn parse_path<'a>(node: &'a Node, outcomes: &mut Outcomes) -> (Option<&'a str>, 
         }
         None => (None, written),
     };
-    let path = HttpCheck::encode_path(&format!("/{}", rest.strip_prefix('/').unwrap_or(rest)));
+    let path = HttpCheck::encode_path(&format!("/{}", rest.trim_prefix('/')));
     if host.is_none() && !written.starts_with('/') {
         let note = format!(
             "keepalived sends this path without a leading slash; the check asks for `{path}`"

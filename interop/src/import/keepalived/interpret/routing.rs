@@ -80,8 +80,9 @@ pub(super) fn parse_routes(instance: &Node, outcomes: &mut Outcomes) -> Vec<Rout
 /// lvsmesh's own.
 fn report_scope_and_protocol(line: &Node, route: &VipRoute, outcomes: &mut Outcomes) {
     let value_of = |options: &[&str]| {
-        let pair = line.words.windows(2).rfind(|pair| options.contains(&pair[0].as_str()))?;
-        Some(pair[1].as_str())
+        let [_, value] =
+            line.words.array_windows().rfind(|[option, _]| options.contains(&option.as_str()))?;
+        Some(value.as_str())
     };
     let is_kept = |scope: &&str| {
         GLOBAL_SCOPE.contains(scope) || (["link", "253"].contains(scope) && route.via.is_none())
@@ -124,7 +125,7 @@ pub(super) fn parse_rules(
         });
         match rule {
             Ok(rule) => {
-                if line.words.windows(2).any(|pair| pair[0] == "inet" || pair[0] == "inet6") {
+                if line.words.array_windows().any(|[word, _]| word == "inet" || word == "inet6") {
                     let note = "keepalived 2.2.7 ignores a rule in which `inet` or `inet6` is not the last word, but \
                                 the fleet adds it";
                     outcomes.mark_behaviour_change(line.id, note);

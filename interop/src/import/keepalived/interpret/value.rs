@@ -210,11 +210,10 @@ mod tests {
     #[test]
     fn address_ranges_are_expanded_or_rejected() {
         let expand_to_string = |text: &str| {
-            expand_address_range(text)
-                .map(|addresses| {
-                    addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
-                })
-                .unwrap_or_else(|error| error)
+            expand_address_range(text).map_or_else(
+                |error| error,
+                |addresses| addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
+            )
         };
         #[rustfmt::skip]
         let cases = [

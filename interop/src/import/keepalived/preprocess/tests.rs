@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 
 /// In-memory files, as (path, content).
@@ -167,7 +169,7 @@ fn configuration_may_have_500000_lines_and_2000000_words() {
     let full = "a b c d\n".repeat(500_000);
     assert_eq!(errors(full), [""; 0]);
     let excess = errors("a\n".repeat(500_001));
-    assert!(matches!(&excess[..], [error] if error.contains("500000 lines")), "{excess:?}");
+    assert_matches!(&excess[..], [error] if error.contains("500000 lines"), "{excess:?}");
 }
 
 #[test]
@@ -177,7 +179,7 @@ fn mutually_including_files_hit_the_expansion_limits() {
         let text = format!("include *\n#{}", "-".repeat(size));
         let errors =
             limit_errors((0..8).map(|number| (format!("/d/{number}"), text.clone())).collect());
-        assert!(matches!(&errors[..], [error] if error.contains(limit)), "{errors:?}");
+        assert_matches!(&errors[..], [error] if error.contains(limit), "{errors:?}");
     }
 }
 
@@ -186,17 +188,15 @@ fn parameters_that_multiply_long_lines_hit_the_byte_limit() {
     let (word, uses) = ("x".repeat(60_000), "$A \\\n".repeat(30));
     let text = format!("$A=$Z={word}\n$B= \\\n{uses}y\n{}", "$B\n".repeat(30));
     let errors = limit_errors(vec![("/a".to_owned(), text)]);
-    assert!(
-        matches!(&errors[..], [error] if error.contains("bytes from parameters")),
-        "{errors:?}"
-    );
+    assert_matches!(&errors[..], [error] if error.contains("bytes from parameters"),
+        "{errors:?}");
 }
 
 #[test]
 fn parameters_that_multiply_words_hit_the_token_limit() {
     let text = format!("$A={}\n{}", "x ".repeat(30_000), "$A\n".repeat(70));
     let errors = limit_errors(vec![("/a".to_owned(), text)]);
-    assert!(matches!(&errors[..], [error] if error.contains("2000000 words")), "{errors:?}");
+    assert_matches!(&errors[..], [error] if error.contains("2000000 words"), "{errors:?}");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Tests for input that is not read, and may therefore hide a service.
 
+use std::assert_matches;
+
 use super::*;
 
 /// Has a service in `web.conf`, an unreadable `secret.conf`, and endlessly nested files whose names start with `deep`.
@@ -32,7 +34,7 @@ fn unread_input_is_an_error_that_names_its_cause() {
         ("$A= \\\n $A\n$A\ninclude web.conf", "the rest is skipped"),
     ] {
         let errors = import_lines(lines, None).report.errors;
-        assert!(matches!(&errors[..], [error] if error.contains(expected)), "{lines}\n{errors:?}");
+        assert_matches!(&errors[..], [error] if error.contains(expected), "{lines}\n{errors:?}");
     }
 }
 

@@ -402,7 +402,7 @@ fn all_checks_of_a_real_server_are_imported_without_duplicates() {
             import_conf(&(instance_conf("a", 9, 100, "") + &virtual_server_with_check(checks)));
         assert_eq!(faults(&imported.document), [], "{checks}");
         let summary = |check: &Check| {
-            let path = check.page.as_ref().map(|page| page.path.as_str()).unwrap_or_default();
+            let path = check.page.as_ref().map_or_default(|page| page.path.as_str());
             format!("{}{path} {}", check.kind.name(), check.retries)
         };
         let summary: Vec<String> = imported.document.pools[0].checks.iter().map(summary).collect();

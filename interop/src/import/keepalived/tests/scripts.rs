@@ -1,5 +1,7 @@
 //! Tests for scripts, tracking, routes and per-server health checks.
 
+use std::assert_matches;
+
 use lvsmesh_core::model::{Attach, Failback};
 
 use super::*;
@@ -113,10 +115,10 @@ fn failback_is_derived_from_preemption_and_attach_mode_from_virtual_servers() {
         Failback::Immediate
     );
     assert_eq!(import_pair("", "").fleet.failback, Failback::Never);
-    assert!(matches!(
+    assert_matches!(
         import_pair("priority 101\n preempt_delay 30", "").fleet.failback,
         Failback::Delayed(_)
-    ));
+    );
     assert_eq!(import_pair("", "").vips[0].attach, Attach::Address);
     assert_eq!(
         import_conf(&(instance_conf("") + &virtual_server_conf(80, ""))).document.vips[0].attach,

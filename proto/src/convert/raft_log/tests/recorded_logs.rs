@@ -40,7 +40,7 @@ fn log_path(name: &str) -> String {
 
 /// Returns the history's text for the current revision, which the hashes do not cover.
 fn last_changes(state: &State) -> String {
-    state.history().summaries().next_back().map(|it| it.changes.join("\n")).unwrap_or_default()
+    state.history().summaries().next_back().map_or_default(|it| it.changes.join("\n"))
 }
 
 /// Replays each log. `between_entries` gives the state to which the next entry is applied.

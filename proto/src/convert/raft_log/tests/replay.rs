@@ -4,6 +4,7 @@ use lvsmesh_core::command::{Announcement, Export, LocalChange, Merge, Route, Rou
 use lvsmesh_core::fleet_id::FleetId;
 use lvsmesh_core::model::TlsFiles;
 use lvsmesh_core::model::WebhookFormat;
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -509,8 +510,8 @@ fn fault_and_event_text_of_feature_level_3_decodes_to_typed_fields() {
         change.fault.unwrap()
     };
     assert_eq!(decode_fault("no check has passed yet"), Unhealthy::Unprobed);
-    assert!(matches!(decode_fault("http: its agent: refused"), Unhealthy::FailedOnAgent(_)));
-    assert!(matches!(decode_fault("refused (4 probes in a row)"), Unhealthy::Failed(_)));
+    assert_matches!(decode_fault("http: its agent: refused"), Unhealthy::FailedOnAgent(_));
+    assert_matches!(decode_fault("refused (4 probes in a row)"), Unhealthy::Failed(_));
 
     let mut snapshot = internal::Snapshot::decode(&*encode_snapshot(&three_node_fleet(3))).unwrap();
     let (kind, reason) = ("drained".into(), "drained by operator/ada: kernel: 6.1".into());

@@ -85,8 +85,7 @@ impl RolloutProgress {
             if shown.is_empty() {
                 continue;
             }
-            let cause =
-                vip.reasons.first().map(|it| format!(": {}", it.message)).unwrap_or_default();
+            let cause = vip.reasons.first().map_or_default(|it| format!(": {}", it.message));
             let list = shown.join(", ");
             let text = format!("VIP group {} does not serve {list}{cause}", vip.name);
             self.push(text, Some(Outlook::AddressUnserved));
