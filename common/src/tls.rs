@@ -9,11 +9,12 @@ use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519ML
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs};
 use rustls::{ClientConfig, ConfigBuilder, ServerConfig, WantsVerifier};
 
+/// A rustls server chooses P-384 among these, so another first group would cost a round trip.
 static CLASSICAL: LazyLock<Arc<CryptoProvider>> =
-    LazyLock::new(|| with_groups(vec![X25519, SECP256R1, SECP384R1]));
+    LazyLock::new(|| with_groups(vec![SECP384R1, X25519, SECP256R1]));
 
 static POST_QUANTUM: LazyLock<Arc<CryptoProvider>> =
-    LazyLock::new(|| with_groups(vec![X25519MLKEM768, X25519, SECP256R1, SECP384R1]));
+    LazyLock::new(|| with_groups(vec![X25519MLKEM768, SECP384R1, X25519, SECP256R1]));
 
 fn with_groups(kx_groups: Vec<&'static dyn SupportedKxGroup>) -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { kx_groups, ..aws_lc_rs::default_provider() })

@@ -340,7 +340,7 @@ mod tests {
                 drop(stream.read_u8().await);
                 assert_eq!(stream.get_ref().1.handshake_kind(), Some(rustls::HandshakeKind::Full));
                 let group = stream.get_ref().1.negotiated_key_exchange_group().unwrap().name();
-                assert_eq!(group, rustls::NamedGroup::X25519);
+                assert_eq!(group, rustls::NamedGroup::secp384r1);
             }
         }
     }
