@@ -22,7 +22,7 @@ settings! {
     Key::new("sysctls", Kind::Map(&SYSCTLS), "Settings in `net.ipv4.vs`");
     Key::new("connections", Kind::Word(&Connections::KEYWORDS),
         "Whether established connections survive a failover").defaults_to(literal!("drop"))
-        .in_files("`auto`") => connections;
+        .in_files("`auto`; a stored `drop` stays below cluster version 12") => connections;
     Key::new("notrack", Kind::Boolean,
         "Lets FINs and resets pass a director's firewall that drops invalid packets, as ufw and firewalld do. Implied \
          by `source_nat`").defaults_to(literal!(false)) => notrack.omit_default();
