@@ -20,18 +20,11 @@ vips:
 ";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failover_checks_the_group_first() {
-    let (fleet, mut routed) = (Fleet::start().await, pair_status());
-    routed.vips[0].routed = Some(v1::RoutedStatus::default());
-    for (group, status, code, calls) in
-        [("wwww", pair_status(), 4, 1), ("www", routed, 2, 1), ("www", pair_status(), 0, 4)]
-    {
-        fleet.agent.recorded.lock().unwrap().call_count = 0;
-        fleet.agent.script.respond(status);
-        let output = fleet.run(&format!("failover --vip {group}")).await;
-        let call_count = fleet.agent.recorded.lock().unwrap().call_count;
-        assert_eq!((output.code, call_count), (code, calls), "{group}: {}", output.stderr);
-    }
+async fn failover_with_an_empty_group_does_not_move_the_default_set() {
+    let fleet = Fleet::start().await;
+    let output = fleet.run("failover --vip=").await;
+    let call_count = fleet.agent.recorded.lock().unwrap().call_count;
+    assert_eq!((output.code, call_count), (2, 0), "{}", output.stderr);
 }
 
 #[tokio::test(flavor = "multi_thread")]

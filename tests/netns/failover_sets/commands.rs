@@ -50,6 +50,8 @@ fn failover_and_failback_move_one_set_and_are_reported() {
 
     // The command goes to a director that is neither the set's holder nor its successor.
     let mark = scene.mark();
+    let unknown = scene.run(A, "failover --vip bd");
+    assert!(unknown.code == 4 && unknown.err.contains("lvsctl vip status"), "{unknown:?}");
     scene.run_ok(A, "failover --vip db");
     scene.wait_until_settled([A, C, C]);
     wait_for_metric(&scene, "lvsmesh_set_holding{set=\"db\"}", &[C]);

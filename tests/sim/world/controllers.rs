@@ -339,12 +339,12 @@ impl World {
     }
 
     fn report_networks_to_engine(&mut self, node: usize, own_view: &NodeView) {
-        let down_groups = || own_view.fitness.unclaimable();
-        if down_groups().ne(self.tasks_mut(node).failover.status.fitness.unclaimable()) {
-            self.queue_engine_input(
-                node,
-                EngineInput::DownGroups(down_groups().map(|(name, _)| name.clone()).collect()),
-            );
+        let down_groups = |fitness: &Fitness| -> BTreeSet<String> {
+            fitness.unclaimable().map(|(name, _)| name.clone()).collect()
+        };
+        let current = down_groups(&own_view.fitness);
+        if current != down_groups(&self.tasks_mut(node).failover.status.fitness) {
+            self.queue_engine_input(node, EngineInput::DownGroups(current));
         }
         // Clients keep sending.
         let receiving = self
