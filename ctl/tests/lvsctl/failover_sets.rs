@@ -20,6 +20,19 @@ vips:
 ";
 
 #[tokio::test(flavor = "multi_thread")]
+async fn failover_of_a_routed_group_is_a_usage_error() {
+    let (fleet, mut routed) = (Fleet::start().await, pair_status());
+    routed.vips[0].routed = Some(v1::RoutedStatus::default());
+    for (status, code) in [(routed, 2), (pair_status(), 1)] {
+        fleet.agent.script.fail::<v1::FailoverResponse>(Status::invalid_argument("no holder"));
+        fleet.agent.script.respond(status);
+        let output = fleet.run("failover --vip www").await;
+        assert_eq!(output.code, code, "{}", output.stderr);
+        assert_eq!(output.stderr.contains("drain --director"), code == 2, "{}", output.stderr);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn failover_with_an_empty_group_does_not_move_the_default_set() {
     let fleet = Fleet::start().await;
     let output = fleet.run("failover --vip=").await;

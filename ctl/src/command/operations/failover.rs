@@ -6,9 +6,9 @@ use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::connection_loss;
-use crate::client::Retry;
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
-use crate::error::Failure;
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
 
@@ -43,10 +43,16 @@ impl Failover {
         let request = v1::FailoverRequest {
             to: self.to,
             force: self.force,
-            vip: self.vip.unwrap_or_default(),
+            vip: self.vip.clone().unwrap_or_default(),
             ..Default::default()
         };
-        let response = client.call_mutating(Retry::Never, request, ControlClient::failover).await?;
+        let result = client.call_mutating(Retry::Never, request, ControlClient::failover).await;
+        if result.as_ref().is_err_and(|failure| failure.exit_code == Exit::Failed)
+            && let Some(group) = &self.vip
+        {
+            refuse_routed_group(&client, group).await?;
+        }
+        let response = result?;
         let v1::FailoverResponse { from, to, failover_set, .. } = &response;
         let moved = (!from.is_empty() && from != to).then(|| SetName::new(failover_set));
         let warnings =
@@ -54,6 +60,16 @@ impl Failover {
         let text = format_output(options.format(), &response, || render_result(&response))?;
         Ok(Outcome::success(text).with_warnings(&warnings))
     }
+}
+
+/// Fails with a usage error if `group` is routed. The agent's refusal does not tell that from a group on trial.
+async fn refuse_routed_group(client: &Client, group: &str) -> Result<(), Failure> {
+    let Ok(status) = client.fetch_status().await else { return Ok(()) };
+    if status.vips.iter().any(|vip| vip.name == group && vip.routed.is_some()) {
+        return Err(Failure::usage(format!("VIP group {group} is routed and has no holder"))
+            .with_hint("`lvsctl drain --director` moves traffic off a director"));
+    }
+    Ok(())
 }
 
 fn render_result(response: &v1::FailoverResponse) -> String {

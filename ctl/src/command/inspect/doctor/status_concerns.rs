@@ -28,11 +28,12 @@ pub(super) fn add_unexplained(
             if report.findings.iter().any(|it| concern.what.ends_with(&it.what)) {
                 continue;
             }
+            let what = concern.what.trim_prefix(format!("{}: ", report.node).as_str());
             if concern.weight != Severity::Note.name() {
-                let warning = Finding::warning(Check::Status, &concern.what, REMEDY);
+                let warning = Finding::warning(Check::Status, what, REMEDY);
                 report.findings.push((&warning).into());
             } else if !had_notes {
-                report.notes.push((&Finding::note(Check::Status, &concern.what, REMEDY)).into());
+                report.notes.push((&Finding::note(Check::Status, what, REMEDY)).into());
             }
         }
     }
