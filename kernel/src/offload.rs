@@ -39,11 +39,39 @@ pub async fn devices_with_feature(
     interfaces: &BTreeSet<String>,
     feature: &str,
 ) -> Result<BTreeSet<String>, KernelError> {
-    let to_error = |errno| KernelError::refused("read", "offload features", errno);
     let devices = Addresses::open()?.dump_links(Device::parse).await?;
+    names_with_feature(lowest_devices(&devices, interfaces), feature).await
+}
+
+/// Returns those of `interfaces` that are above other devices and report `feature`, although none of those has it.
+///
+/// # Errors
+///
+/// As for [`devices_with_feature`].
+pub async fn interfaces_with_unused_feature(
+    interfaces: &BTreeSet<String>,
+    feature: &str,
+) -> Result<BTreeSet<String>, KernelError> {
+    let devices = Addresses::open()?.dump_links(Device::parse).await?;
+    let named = devices.iter().filter(|device| interfaces.contains(&device.name));
+    let mut names = BTreeSet::new();
+    for name in names_with_feature(named.collect(), feature).await? {
+        let lowest = lowest_devices(&devices, &[name.clone()].into());
+        if names_with_feature(lowest, feature).await?.is_empty() {
+            names.insert(name);
+        }
+    }
+    Ok(names)
+}
+
+async fn names_with_feature(
+    devices: Vec<&Device>,
+    feature: &str,
+) -> Result<BTreeSet<String>, KernelError> {
+    let to_error = |errno| KernelError::refused("read", "offload features", errno);
     let mut family = Family::open(FAMILY, VERSION).await.map_err(to_error)?;
     let mut names = BTreeSet::new();
-    for device in lowest_devices(&devices, interfaces) {
+    for device in devices {
         if is_active(&mut family, device.index, feature).await.map_err(to_error)? {
             names.insert(device.name.clone());
         }

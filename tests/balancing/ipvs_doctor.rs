@@ -110,4 +110,9 @@ fn doctor_reports_large_receive_offload_only_where_services_arrive() {
 
     let _moved = fleet.ctl.run(&["service", "set", "web", "vip=other", "--yes"]).expect_success();
     wait_for_doctor_output(&fleet, &["lvs-1: card has large receive offload on", "[offload]"], &[]);
+
+    let script = "ip link add port type veth peer name peer; ip link set port master card; ip link set peer up";
+    let output = director.run_inside(|| Command::new("sh").args(["-ec", script]).output()).unwrap();
+    assert!(output.status.success(), "{output:?}");
+    wait_for_doctor_output(&fleet, &["note: lvs-1: card has LRO on"], &["large receive offload"]);
 }
