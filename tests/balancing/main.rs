@@ -38,6 +38,7 @@ mod ipvs_suspects;
 mod ipvs_sync;
 mod ipvs_table;
 mod ipvs_trial;
+mod ipvs_upgrade;
 mod ipvs_views;
 mod ipvs_walkthrough;
 mod ipvs_year;
