@@ -20,9 +20,10 @@ const MODULE_LAYERS: [(&str, &[&str]); 7] = [
     ("proto", &["lib", "internal", "backup", "convert", "json", "version"]),
     ("kernel", &[
         "fake", "netlink_backend", "lib", "egress_filter", "vip_netlink_socket", "vip_probe", "socket_priority",
-        "tunnels_and_routes", "routing", "raw", "neighbour", "gateway", "offload", "dummy_devices", "interface", "macvlan",
-        "address", "ipvs", "fou", "genl", "nft", "conntrack", "nfnetlink", "icmp_echo", "datagram_error_queue",
-        "socket_listing", "sysctl", "modules", "runtime_state_file", "poll", "clock", "error", "constants",
+        "tunnels_and_routes", "routing", "raw", "neighbour", "gateway", "offload", "dummy_devices", "interface",
+        "macvlan", "address", "ipvs", "fou", "genl", "nft", "conntrack", "nfnetlink", "icmp_echo",
+        "datagram_error_queue", "socket_listing", "sysctl", "modules", "runtime_state_file", "poll", "clock",
+        "error", "constants",
     ]),
     ("agent", &[
         "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status",
@@ -58,7 +59,7 @@ fn modules_import_only_from_lower_layers() {
     }
     assert!(
         violations.is_empty(),
-        "\nA module imports one that is above it, or is missing, in MODULE_LAYERS of tests/tidy/layers.rs.\n{violations}"
+        "\nA module imports one that is above it, or is missing, in MODULE_LAYERS.\n{violations}"
     );
 }
 

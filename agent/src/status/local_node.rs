@@ -311,7 +311,7 @@ impl LocalNode {
         response.notes.extend(self.membership.unconfirmed_note());
     }
 
-    /// Reports this node's state in each failover set, except for what the lease and the fitness say of the default one.
+    /// Reports this node's state in each failover set, except what the lease and the fitness say of the default one.
     fn fill_sets(&self, snapshot: &Snapshot, response: &mut MemberReport) {
         let Snapshot { state, report, lease, .. } = snapshot;
         let default_set = response.set_mut(&SetName::DEFAULT);

@@ -16,7 +16,8 @@ settings! {
     FLEET, SETTINGS: Fleet { failback, ipvs, notifications, publish }
     Key::new("name", Kind::Name, "The name given to `lvs-agent init`").required() => name;
     Key::new("no_quorum", Kind::Word(&NoQuorum::KEYWORDS), "What happens to the VIPs when quorum is lost")
-        .defaults_to(literal!("strict")).in_files("`adaptive`; a stored `strict` stays below cluster version 12") => no_quorum;
+        .defaults_to(literal!("strict"))
+        .in_files("`adaptive`; a stored `strict` stays below cluster version 12") => no_quorum;
     Key::new("failback", Kind::Word(&FAILBACK), "Whether the VIPs move back to a preferred director")
         .defaults_to(literal!("never"));
     Key::new("ipvs", Kind::Map(&ipvs::IPVS), "IPVS settings for all directors");

@@ -42,7 +42,8 @@ settings! {
     Key::new("new_servers", Kind::Word(&NewServers::KEYWORDS),
         "State of a new real server until its first check result. With `auto`, it is down while the ready real \
         servers are enough for the pool. A real server that is already up in another pool starts as up").defaults_to(literal!("up"))
-        .in_files("`auto`; a stored `up` stays below cluster version 12") => new_servers.write_if(|pool| !pool.checks.is_empty());
+        .in_files("`auto`; a stored `up` stays below cluster version 12")
+        => new_servers.write_if(|pool| !pool.checks.is_empty());
     Key::new("slow_start", Kind::Duration(&SLOW_START),
         "A recovered or undrained server reaches its weight in ten steps over this time") => slow_start.omit_default();
     Key::new("suspect", Kind::Boolean,

@@ -51,8 +51,11 @@ pub(super) fn must_not_receive_sync(document: &Document, config: &RealServerConf
 pub fn paused_sync_warning(document: &Document, plan: &NodePlan) -> Option<NodeFault> {
     plan.director.globals.daemon.as_ref()?;
     must_not_receive_sync(document, &plan.real_server).then(|| {
-        node_fault!(SyncPaused, "fleet.ipvs.sync: this director is also a real server, so with named failover sets it receives no \
-         connections, and they may break when it takes over; remove it from the pool, or remove `sync`")
+        node_fault!(
+            SyncPaused,
+            "fleet.ipvs.sync: this director is also a real server, so with named failover sets it receives no \
+             connections, and they may break when it takes over; remove it from the pool, or remove `sync`"
+        )
     })
 }
 

@@ -75,8 +75,8 @@ impl ServerCertVerifier for AcceptAnyCertificate {
     }
 }
 
-/// Key exchange on P-521, which the provider lacks. A TLS 1.2 server with a P-521 key refuses clients that do not offer the
-/// curve.
+/// Key exchange on P-521, which the provider lacks. A TLS 1.2 server with a P-521 key refuses clients that do not offer
+/// the curve.
 #[derive(Debug)]
 struct P521;
 
