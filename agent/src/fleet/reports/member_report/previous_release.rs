@@ -1,7 +1,8 @@
 //! Exchanges faults with an agent of 0.10.0, which knows them only by their sentences.
 //!
 //! This is the only place that identifies a fault by its sentence. It goes when `OLDEST` is raised to 12, together with
-//! the fields of `SelfResponse` that it uses.
+//! the fields of `SelfResponse` that it uses. Before that, a route's reason needs a kind, because the status matches it
+//! with `is_same_fault`.
 
 use lvsmesh_core::failover::director_ranking::item_fault;
 use lvsmesh_core::model::SetName;
@@ -13,7 +14,7 @@ use super::encode::with_effect;
 
 /// Whether two nodes have the same fault.
 pub(crate) fn is_same_fault(first: &NodeFault, second: &NodeFault) -> bool {
-    // Of those two kinds, the subjects of a report from 0.10.0 are not known.
+    // A report from 0.10.0 lacks the subjects of these kinds, and of a fault that sums up unclassified ones.
     let is_identified = |fault: &NodeFault| {
         !matches!(fault.id.kind, FaultKind::Unclassified | FaultKind::Uncommitted)
             && !fault.id.subjects.iter().any(|it| it.starts_with(FaultKind::Unclassified.name()))
