@@ -16,6 +16,7 @@ use lvsmesh_core::command::{Apply, Candidate, Command, Outcome};
 use lvsmesh_core::failover::director_ranking::{Programs, item_fault};
 use lvsmesh_core::model::{Document, NoQuorum, NodeId, Role, SetName, Vip};
 use lvsmesh_core::node_fault;
+use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::{ExclusiveItem, Links, SelfResponse};
 use lvsmesh_proto::v1::{NodeStatus, StatusResponse, TrackedItem};
@@ -150,6 +151,15 @@ pub fn all_combinations_after(
             status(LVS_1, first, response(second, LVS_1).map(|it| send(LVS_2, it)))
         })
     })
+}
+
+/// Both directors warn of a fault, which makes `lvs-2` ineligible. `fault` is called for each mention of it.
+pub fn fault_on_both(mut fault: impl FnMut() -> NodeFault) -> StatusResponse {
+    let first = MemberReport { warnings: vec![fault()], ..holding(standby(LVS_1), STARTED_AT) };
+    let mut second = MemberReport { warnings: vec![fault()], ..standby(LVS_1) };
+    second.set_mut(&SetName::DEFAULT).state.ineligible = Some(fault());
+    let send = |report: MemberReport| Ok(SelfResponse::from(report).into());
+    status(LVS_1, send(first), send(second))
 }
 
 /// Returns the first line of each cause in the output of `lvsctl status`.
