@@ -150,7 +150,7 @@ fn replace_dead_director(site: &Site) {
     let [token, _, _] = steps.lines().collect::<Vec<_>>()[..] else { panic!("{steps}") };
     let output = site.machine(LVS_1.0).run_ok(token);
     let join = output.lines().find(|line| line.contains("lvs-agent join"));
-    dead.run_ok(&format!("{} --replace --start", join.expect("it prints the join command")));
+    dead.run_ok(&format!("{} --replace", join.expect("it prints the join command")));
     assert!(site.machine(LVS_1.0).fail_over_to("lvs-2").contains("lvs-2"));
     wait_for_command_output(site, LVS_2.0, "lvsctl status", 0, "serving");
     eventually("the new director serves", TIMEOUT, || fetch_page(site).ok());
