@@ -20,7 +20,7 @@ const SERIALIZED_MESSAGES: &str = "\
     RemoveNodeResponse ProbeServiceResponse ProbedHop ProbedPath RestoreIpvsResponse Revision RotateAuthorityResponse \
     Rotation RoutedStatus ServiceStatus ServiceTraffic SetOverrideResponse SorryStatus Stall StatusResponse Summary \
     Token TraceResponse TraceStep TracedNode TrackedItem Traffic Trial VipStatus WhoAmIResponse PoolServer \
-    FoundService VipTrial RollBackPendingResponse DeclareNodeDownResponse";
+    FoundService VipTrial RollBackPendingResponse DeclareNodeDownResponse ConnectionCopy";
 
 /// Serde attributes, each with the fields that it applies to.
 const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
@@ -31,7 +31,8 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
         ListIpvsConnectionsResponse.other_sets ListIpvsResponse.groups ListIpvsResponse.other_sets \
         PlannedNode.held_connections_cut PlanResponse.simulation StatusResponse.revisions WhoAmIResponse.permissions \
         ServiceStatus.vip StatusResponse.subnets \
-        ListIpvsConnectionsResponse.filtered ListIpvsResponse.count",
+        ListIpvsConnectionsResponse.filtered ListIpvsResponse.count FailoverResponse.connections_copied \
+        ListIpvsResponse.copied_services",
     ),
     (
         r#"skip_serializing_if = "String::is_empty""#,
@@ -43,7 +44,7 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
     (
         r#"skip_serializing_if = "Option::is_none""#,
         "StatusResponse.trial VipStatus.routed ExplainResponse.routed PlanResponse.connections_cut Reason.fix \
-        PlanResponse.tried \
+        PlanResponse.tried NodeStatus.connections \
         NodeStatus.stall ExamineResponse.stall StatusResponse.summary PoolStatus.draining VipStatus.takeover_risk",
     ),
     (

@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        tiers: [default safety, shard1, shard2, shard3, shard4, shard5, shard6, shard7, shard8]
+        tiers: [default safety, shard1, shard2, shard3, shard4, shard5, shard6, shard7, shard8, shard9]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:

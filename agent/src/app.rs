@@ -49,6 +49,7 @@ use wiring::Wiring;
 
 use crate::api::Api;
 use crate::config::Config;
+use crate::connection_copy::ConnectionCopy;
 use crate::controllers::vip_handover;
 use crate::controllers::vip_handover::Handover;
 use crate::crash_guard::{self, Guard};
@@ -271,6 +272,7 @@ impl Agent {
             clone_detector: CloneDetector::default(),
             joins: JoinTracker::default(),
             listening_sockets: Listeners::default(),
+            connections: ConnectionCopy::default(),
             failback: FailbackHandle::default(),
             failover_readiness: watch::Sender::default(),
             tracked_results: watch::Sender::new(TrackedResults::initial(&config.track)),
@@ -297,6 +299,7 @@ impl Agent {
             admission: Arc::default(),
             local: local.clone(),
             reports: StatusReports::default(),
+            connections: local.connections.clone(),
             failback: local.failback.clone(),
             set_handovers: SetHandovers::default(),
             failover_traces: FailoverTraces::new(telemetry.exports_traces),

@@ -36,6 +36,7 @@
 //! | [`pki`] | the built-in CA, join tokens, renewal and rotation |
 //! | [`fleet`] | membership, calls between nodes, their reports, and failover sets |
 //! | [`reconcile`] | programs the kernel |
+//! | [`connection_copy`] | copies the holder's IPVS connections to the standbys |
 //! | [`lease`] | the thread that holds the VIPs |
 //! | [`crash_guard`] | the process that cleans up after a crashed agent |
 //! | [`raft`] | the replicated log |
@@ -56,6 +57,7 @@ pub mod app;
 pub mod arguments;
 mod blocking;
 pub mod config;
+pub mod connection_copy;
 pub mod controllers;
 pub mod crash_guard;
 mod data_path;

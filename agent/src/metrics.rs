@@ -222,6 +222,8 @@ const METRICS: &[Measure] = &[
         |s| s.status.samples(state_samples)),
     gauge("status.director", "1 for each director's state in that status",
         |s| s.status.samples(director_samples)),
+    gauge("status.connections", "1 for the state of each standby's copy of the connections in that status",
+        |s| s.status.samples(fleet_status::copy_samples)),
     gauge("status.causes", "Causes in that status, by weight and affected nodes",
         |s| s.status.samples(cause_samples)),
     gauge("status.faults", "Causes in that status, apart from notes, drains and trials",

@@ -50,6 +50,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
+use crate::connection_copy::ConnectionCopy;
 use crate::crash_guard::Guard;
 use crate::lease::{LeaseCommand, LeaseHandle};
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
@@ -62,6 +63,9 @@ pub const KERNEL_EVENT_CAPACITY: usize = 256;
 
 /// How long a new state may wait for a running reconcile round before the node is reported as not converged.
 const MAX_CONVERGENCE_DELAY: Duration = Duration::from_secs(2);
+
+/// The pause before a round that only acts on what the previous one has found.
+const FOLLOW_UP_DELAY: Duration = Duration::from_millis(50);
 
 /// The inputs and outputs of the reconcile loop.
 #[derive(Debug)]
@@ -92,6 +96,8 @@ pub struct Reconciler<K> {
     pub report: watch::Sender<NodeReport>,
     /// Publishes the state of the routed VIP groups.
     pub routed: watch::Sender<Option<RoutedRound>>,
+    /// Learns this director's part in the copy of the connections.
+    pub connections: ConnectionCopy,
 }
 
 /// Reconciles until `shutdown` is cancelled. The lease thread must have stopped by then, because a final round removes
@@ -118,8 +124,11 @@ pub async fn run<K: Kernel>(
         guard,
         report,
         routed,
+        connections,
     } = reconciler;
-    let mut runner = RoundRunner::new(node_id, kernel, record, guard)?.with_interfaces(interfaces);
+    let mut runner = RoundRunner::new(node_id, kernel, record, guard)?
+        .with_interfaces(interfaces)
+        .with_connection_copy(connections);
     // Makes the first round use the initial state.
     applied.mark_changed();
     let mut next_check_at = Instant::now();
@@ -187,11 +196,13 @@ pub async fn run<K: Kernel>(
         let state = applied.borrow_and_update().clone();
         let current_links = links.borrow_and_update().clone();
         if stopping {
-            if runner.must_remove_holder_services(&holdings) {
-                if let Some(end) = handovers.next_end().filter(|_| runner.hands_over_services()) {
-                    runner.run_round(&state, &holdings, &current_links, depth).await;
-                    sleep_until(end).await;
-                }
+            let has_holder_services = runner.must_remove_holder_services(&holdings);
+            let is_handing_over = has_holder_services && runner.hands_over_services();
+            if let Some(end) = handovers.next_end().filter(|_| is_handing_over) {
+                runner.run_round(&state, &holdings, &current_links, depth).await;
+                sleep_until(end).await;
+            }
+            if runner.stop_copy() || has_holder_services {
                 let holdings = Holdings { released_sets: BTreeSet::new(), ..holdings };
                 runner.run_round(&state, &holdings, &current_links, ReadDepth::PartialTable).await;
             }
@@ -254,6 +265,9 @@ pub async fn run<K: Kernel>(
         send_if_changed(&report, latest);
         if depth >= ReadDepth::PartialTable || !observed {
             next_check_at = Instant::now() + runner.drift_check_interval();
+        }
+        if observed && runner.has_new_plan(&state, &holdings) {
+            next_check_at = next_check_at.min(Instant::now() + FOLLOW_UP_DELAY);
         }
     }
 }

@@ -6,6 +6,7 @@
 mod addressing;
 mod causes;
 mod collect;
+mod connection_copies;
 pub(crate) mod diagnostics;
 pub(crate) mod director_states;
 mod directors;
@@ -134,6 +135,7 @@ fn fleet_status_at(
     };
     found_services::set_takeover_risks(&mut status, &services, &reports);
     director_states::set_states(&mut status, state, responses);
+    connection_copies::set_states(&mut status.nodes, responses);
     let allowed_directors = AllowedDirectors::new(state.document());
     let competing_holders = causes::competing_holders(&status, &reports);
     let evidence = Evidence {

@@ -10,6 +10,7 @@
 mod connection_expiry;
 pub mod connection_table;
 mod conntrack_rules;
+pub mod copy_roles;
 mod deployments;
 mod director_settings;
 mod directors_in_pools;

@@ -11,7 +11,8 @@
 //!
 //! State machines that take `(now, input)` and return effects are in [`vip_engine`], [`lease`], [`vrrp`], [`health`],
 //! [`probes`], [`discovery`], [`failover`], [`fleet`], [`change`], [`events`], [`notify`], [`service_registration`] and
-//! [`pki`]. [`membership`] decides who votes, [`packet`] has ARP and NDP, and [`version`] the feature levels.
+//! [`pki`]. [`membership`] decides who votes, [`connection_copy`] what the standbys learn of the holder's connections,
+//! [`packet`] has ARP and NDP, and [`version`] the feature levels.
 //!
 //! A *trial* is a VIP group that the fleet only watches, usually beside keepalived. Only the public API also uses the
 //! word for a *pending* change, which is committed and awaits confirmation. *Trying* is probing a change before that.
@@ -19,6 +20,7 @@
 pub mod body_pattern;
 pub mod change;
 pub mod command;
+pub mod connection_copy;
 pub mod discovery;
 pub mod doctor;
 pub mod document;

@@ -45,8 +45,13 @@ impl Feature {
     );
     pub const REMOVAL_EVENTS: Self =
         Self::new(12, "events that tell the removal of a failing component from its recovery");
+    pub const CONNECTION_COPY: Self = Self::new(
+        12,
+        "standbys that have the holder's connections, and `sloppy_tcp` only around a takeover",
+    );
 
     pub const ALL: &[Self] = &[
+        Self::CONNECTION_COPY,
         Self::FILE_DEFAULTS,
         Self::ENOUGH_SERVERS,
         Self::PERSISTENT_DRAIN,

@@ -7,7 +7,8 @@ Version: %{version_}
 Release: 1
 Summary: Highly available Linux Virtual Server clusters
 License: Apache-2.0
-Recommends: kmod, nftables
+Requires: nftables
+Recommends: kmod
 Suggests: ipvsadm
 
 %description

@@ -41,6 +41,10 @@ pub struct FakeState {
     pub marks: ObservedMarks,
     /// Rules for `notrack` and source NAT, initially absent.
     pub conntrack: ObservedConntrack,
+    /// Whether the sync daemons of the copy are guarded.
+    pub has_copy_guard: bool,
+    /// Injected failure of every change to that guard.
+    pub refuses_copy_guard: bool,
     /// Operations that succeeded, in order.
     pub performed: Vec<Action>,
     /// Injected failure: how many operations to let through first (0 fails the next one), and the error. Resets to
@@ -105,6 +109,8 @@ impl FakeKernel {
             reads: Reads::default(),
             host_reads: 0,
             has_other_vrrp_daemon: false,
+            has_copy_guard: false,
+            refuses_copy_guard: false,
             flow_resets: 0,
         };
         for (address, prefix) in [(IpAddr::from([127, 0, 0, 1]), 8), (IpAddr::from(LOOPBACK6), 128)]
@@ -159,6 +165,19 @@ const LOOPBACK6: [u8; 16] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 impl Kernel for FakeKernel {
     async fn has_other_vrrp_daemon(&mut self) -> bool {
         self.state().has_other_vrrp_daemon
+    }
+
+    async fn set_copy_guard(&mut self, is_wanted: bool) -> Result<(), KernelError> {
+        let mut state = self.state();
+        if state.refuses_copy_guard {
+            return Err(KernelError::refused(
+                "set nftables table",
+                "inet lvsmesh_copy",
+                Errno::EPERM,
+            ));
+        }
+        state.has_copy_guard = is_wanted;
+        Ok(())
     }
 
     fn reset_untranslated_flows(&mut self, _rules: &ConntrackRules) {

@@ -4,6 +4,7 @@ mod codec;
 mod config;
 mod connections;
 mod consistent_dump;
+pub mod copy_sockets;
 mod socket;
 mod statistics;
 

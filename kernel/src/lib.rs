@@ -48,6 +48,7 @@ pub use interface::host_addresses::host_addresses;
 pub use interface::machine_addresses::{machine_addresses, machine_interfaces};
 pub use interface::machine_macs::machine_macs;
 pub use interface::prefixed_vips::prefixed_vips;
+pub use nft::copy_guard::TABLE as COPY_GUARD_TABLE;
 pub use nft::exclusion::{
     TABLE as EXCLUSION_TABLE, delete_exclusion_table, list_exclusion_table, replace_exclusion_table,
 };
@@ -209,6 +210,17 @@ pub trait Kernel: Send {
 
     /// Starts to reset the UDP flows that began without the source NAT of `rules`. Their services must exist.
     fn reset_untranslated_flows(&mut self, _rules: &ConntrackRules) {}
+
+    /// Installs or removes the rule that keeps local users from forging the records of the copy. Installing it again
+    /// repairs it.
+    ///
+    /// # Errors
+    ///
+    /// If `nft` is missing, fails or times out.
+    fn set_copy_guard(
+        &mut self,
+        is_wanted: bool,
+    ) -> impl Future<Output = Result<(), KernelError>> + Send;
 
     /// Waits until one of these nftables tables may have been changed or deleted. Cancel safe.
     fn nft_tables_changed(&mut self, _tables: &[&'static str]) -> impl Future<Output = ()> + Send {

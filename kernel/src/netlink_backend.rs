@@ -24,6 +24,7 @@ pub struct Linux {
     ipvs: Option<Ipvs>,
     vrrp_daemons: VrrpDaemons,
     nft_tables: nft::table_watch::TableWatch,
+    copy_guard: nft::copy_guard::CopyGuard,
     reply_routes: ReplyRoutes,
 }
 
@@ -39,6 +40,7 @@ impl Linux {
             ipvs: None,
             vrrp_daemons: VrrpDaemons::default(),
             nft_tables: nft::table_watch::TableWatch::default(),
+            copy_guard: nft::copy_guard::CopyGuard::default(),
             reply_routes: ReplyRoutes::default(),
         })
     }
@@ -116,6 +118,10 @@ impl Kernel for Linux {
 
     fn reset_untranslated_flows(&mut self, rules: &ConntrackRules) {
         conntrack::flows::delete_untranslated_in_background(rules);
+    }
+
+    async fn set_copy_guard(&mut self, is_wanted: bool) -> Result<(), KernelError> {
+        if is_wanted { self.copy_guard.install().await } else { self.copy_guard.remove().await }
     }
 
     async fn nft_tables_changed(&mut self, tables: &[&'static str]) {

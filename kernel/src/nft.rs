@@ -5,6 +5,7 @@
 //! and because marks change rarely. It runs in the network namespace of the thread that starts it.
 
 pub(crate) mod conntrack;
+pub(crate) mod copy_guard;
 pub(crate) mod exclusion;
 pub(crate) mod ruleset;
 pub(crate) mod table_watch;

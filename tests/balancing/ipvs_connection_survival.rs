@@ -78,7 +78,7 @@ fn fail_back(fleet: &mut Fleet) {
 }
 
 #[test]
-fn connections_survive_failover_with_hashing_and_break_with_round_robin() {
+fn connections_survive_a_crash_at_once_with_hashing_and_break_if_they_are_dropped() {
     let mut fleet = start_echo_fleet();
     let dropping = reference_document_with(", ipvs: { connections: drop }", "scheduler: rr, ");
     let output = apply_and_wait(&fleet, &dropping);
@@ -92,7 +92,7 @@ fn connections_survive_failover_with_hashing_and_break_with_round_robin() {
         &fleet,
         &reference_document_with(", ipvs: { connections: keep }", "scheduler: rr, "),
     );
-    assert!(output.contains("they need `fleet.ipvs.sync`"), "{output}");
+    assert!(!output.contains("warning"), "{output}");
     let output =
         apply_and_wait(&fleet, &reference_document_with(", ipvs: { connections: keep }", ""));
     assert!(!output.contains("warning"), "{output}");
@@ -191,7 +191,8 @@ fn connections_survive_failover_with_sync_and_sync_role_follows_holder() {
     assert!(!roles.contains("backup"), "both run: {roles}");
 
     fail_back(&mut fleet);
-    apply_and_wait(&fleet, &reference_document_with("", "scheduler: rr, "));
+    let dropping = reference_document_with(", ipvs: { connections: drop }", "scheduler: rr, ");
+    apply_and_wait(&fleet, &dropping);
     for node in [LVS_1.0, LVS_2.0] {
         let daemons = fleet.ctl.run(&["ipvs", "daemon", "--node", node]).expect_success();
         assert!(!daemons.contains("sync daemon"), "{node}: {daemons}");

@@ -22,7 +22,7 @@ fn explain_shows_each_directors_ipvs_weight_before_and_after_an_override() {
         });
         assert!(found.is_some(), "{description}: {expected:?} is not in\n{output}");
     };
-    let standby_line = "lvs-2   not in its IPVS table: this director is also a real server for this VIP, so it has the IPVS service only while it";
+    let standby_line = "lvs-2   weight 3";
     wait_for_explain_output(
         "it serves",
         &["new connections, with weight 3", "lvs-1   weight 3", standby_line],

@@ -113,8 +113,8 @@ fn direct_routing_nat_and_a_tunnel_serve_after_a_crash_and_a_planned_move() {
     let failover = ["--timeout", "60s", "failover", "--to", LVS_1.0];
     let _moved = deployment.fleet.ctl.run(&failover).expect_success();
     wait_for_holder(&deployment, LVS_1.0);
-    eventually("the dual-role node's table is gone", Duration::from_secs(20), || {
-        (!deployment.has_ipvs_services(LVS_2.0)).then_some(())
+    eventually("the dual-role node no longer forwards", Duration::from_secs(20), || {
+        (!deployment.forwards(LVS_2.0)).then_some(())
     });
     assert_every_method_serves(&deployment, "after the planned move");
 }

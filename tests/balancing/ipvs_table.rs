@@ -65,15 +65,12 @@ fn ipvs_list_matches_ipvsadm_byte_for_byte() {
         compare_listings().map_err(|pair| last_mismatch = Some(pair)).ok()
     });
     assert!(busy.is_some(), "with connections, ours and ipvsadm's: {last_mismatch:#?}");
-    // A node that does not forward lists only the header.
-    assert_eq!(
-        deployment.fleet.ctl.run(&["ipvs", "list", "--node", LVS_2.0]).expect_success(),
-        ipvsadm_listing(&deployment, LVS_2.0)
-    );
-    assert!(
-        !ipvsadm_listing(&deployment, LVS_2.0).contains("TCP"),
-        "a dual-role node that does not hold has no service"
-    );
+    eventually("the standby's listing matches too", Duration::from_secs(20), || {
+        let listing =
+            deployment.fleet.ctl.run(&["ipvs", "list", "--node", LVS_2.0]).expect_success();
+        (listing == ipvsadm_listing(&deployment, LVS_2.0)).then_some(())
+    });
+    assert!(!deployment.forwards(LVS_2.0), "a dual-role node forwards only while it holds");
 }
 
 #[test]

@@ -95,6 +95,13 @@ fn all_views_match_ipvsadm_and_saved_table_is_restored_completely() {
     let deployment = ReferenceDeployment::start();
     // The standby's probes would keep the byte rate above zero.
     deployment.apply_document("50s, probe: false");
+    // The copy has sync daemons of its own.
+    let _output = deployment
+        .fleet
+        .ctl
+        .run(&["fleet", "set", "ipvs.connections=drop", "--yes"])
+        .expect_success();
+    deployment.fleet.wait_until_converged();
     for command in FOREIGN_SERVICE_COMMANDS {
         ipvsadm(&deployment, LVS_1.0, command);
     }

@@ -9,6 +9,7 @@ mod ipvs_clients;
 mod ipvs_combined;
 mod ipvs_connection_survival;
 mod ipvs_conntrack;
+mod ipvs_copy;
 mod ipvs_defaults;
 mod ipvs_degraded;
 mod ipvs_deployments;

@@ -418,6 +418,7 @@ fn benchmark_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
                 guard: None,
                 report: report_tx,
                 routed: Default::default(),
+                connections: Default::default(),
             };
             reconcile::run(reconciler, agent_shutdown).await.unwrap();
         });

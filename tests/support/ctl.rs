@@ -213,6 +213,14 @@ pub struct NodeStatus {
     pub drift_repaired: u64,
     pub last_drift: String,
     pub operations: u64,
+    pub connections: Option<ConnectionCopy>,
+}
+
+/// How much of the holder's connections a standby has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+pub struct ConnectionCopy {
+    pub state: String,
+    pub reason: String,
 }
 
 impl Status {

@@ -156,15 +156,23 @@ impl ReferenceDeployment {
                     .last()
             });
         let mut recovered_at = first_reply.at;
-        if new_holder != LVS_2.0 && self.has_ipvs_services(LVS_2.0) {
-            eventually("the dual-role node's table is gone", Duration::from_secs(20), || {
-                (!self.has_ipvs_services(LVS_2.0)).then_some(())
+        if new_holder != LVS_2.0 && self.forwards(LVS_2.0) {
+            eventually("the dual-role node no longer forwards", Duration::from_secs(20), || {
+                (!self.forwards(LVS_2.0)).then_some(())
             });
             recovered_at = Instant::now();
         }
         let outage =
             prober.longest_outage(fault_at).expect("there were answers before and after the fault");
         FailoverWindow { fault_at, recovered_at, outage }
+    }
+
+    /// Whether the node has IPVS services, and its kernel does not ignore them.
+    #[must_use]
+    pub fn forwards(&self, node: &str) -> bool {
+        let read = || std::fs::read_to_string("/proc/sys/net/ipv4/vs/backup_only");
+        let backup_only = self.fleet.lab.node(node).namespace.run_inside(read);
+        self.has_ipvs_services(node) && !backup_only.is_ok_and(|it| it.trim() == "1")
     }
 
     #[must_use]

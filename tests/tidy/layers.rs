@@ -12,7 +12,8 @@ use source::{Files, Imports, find_imports};
 const MODULE_LAYERS: [(&str, &[&str]); 7] = [
     ("core", &[
         "lib", "notify", "change", "doctor", "service_registration", "verdict", "vip_engine", "failover", "probes",
-        "routed_vips", "kernel_target", "kernel_diff", "discovery", "fleet", "state", "stored_text", "membership",
+        "routed_vips", "connection_copy", "kernel_target", "kernel_diff", "discovery", "fleet", "state", "stored_text",
+        "membership",
         "command", "fleet_id", "events", "pki", "document", "health", "lease", "vrrp", "packet", "node_fault", "model",
         "time", "version", "error_chain", "script_output", "body_pattern",
     ]),
@@ -28,7 +29,7 @@ const MODULE_LAYERS: [(&str, &[&str]); 7] = [
     ("agent", &[
         "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status",
         "routed_vips", "controllers", "doctor", "notify", "service_registration", "discovery", "health", "data_path", "pki",
-        "fleet", "reconcile", "lease", "crash_guard", "raft", "node", "external_clients", "transport", "tls", "scripts", "telemetry", "config",
+        "fleet", "reconcile", "connection_copy", "lease", "crash_guard", "raft", "node", "external_clients", "transport", "tls", "scripts", "telemetry", "config",
         "blocking", "exhaustion", "watch_channel",
     ]),
     ("interop", &["lib", "fuzzing", "export", "import", "agent_config", "ipvsadm", "snmp"]),

@@ -49,7 +49,7 @@ use crate::telemetry::Telemetry;
 use crate::transport::rate_limit::RateLimiter;
 use crate::ui::sessions::Sessions;
 use crate::ui::{self, WebUi};
-use crate::{discovery, routed_vips, service_registration};
+use crate::{connection_copy, discovery, routed_vips, service_registration};
 
 pub(super) struct Wiring<'a> {
     pub(super) handles: Handles,
@@ -305,6 +305,7 @@ impl<'a> Wiring<'a> {
             guard,
             report,
             routed: self.routed_rounds.clone(),
+            connections: fleet.connections.clone(),
         };
         let overlay =
             reconcile::local_health_overlay::run(served, routed_results, applied_sender, stop());
@@ -551,6 +552,11 @@ impl<'a> Wiring<'a> {
                 observer.clone(),
                 senders.uplinks.clone(),
             );
+            let (copy, channels) =
+                (handles.fleet.connections.clone(), handles.fleet.channels.clone());
+            let sender = connection_copy::run(copy, channels, own_id, name.clone());
+            // On its own thread, so that a flood of connections delays no other task.
+            spawn.spawn_on_own_thread("connection copy", self.until_shutdown(sender));
             // On its own thread, because listing routes and addresses blocks.
             spawn.spawn_on_own_thread("uplink probes", self.until_shutdown(probes));
         }

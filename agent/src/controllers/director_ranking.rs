@@ -285,6 +285,9 @@ async fn hand_over(handover: Handover, set: SetName, planned: Move) -> SetName {
     if planned.deficit.criterion == Criterion::RealServers {
         fleet.announce_manual_set_move(&set, planned.to).await;
     }
+    if planned.deficit.criterion == Criterion::Drained {
+        fleet.hand_over_connections(&set, planned.to).await;
+    }
     let reason = format!("on {} {}", fleet.identity.name, planned.deficit.reason);
     let _result = fleet.move_set(&set, planned.to, reason).await;
     set

@@ -14,12 +14,12 @@ use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::failover::failback::{
     Machine, Observation, POLL_INTERVAL, Until, Verdict, Waiting,
 };
-use lvsmesh_core::model::{Member, SetName};
+use lvsmesh_core::model::{Member, NodeId, SetName};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::time::millis;
 use lvsmesh_kernel::clock::raw_now;
-use lvsmesh_proto::internal::status::FailbackCondition;
+use lvsmesh_proto::internal::status::{CopyState, FailbackCondition};
 use lvsmesh_proto::v1::FailbackStatus;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -99,6 +99,9 @@ async fn poll(
     join_all(evaluations).await;
 }
 
+/// How long a failback waits for a copy of the connections that has not begun, or has failed.
+const COPY_PATIENCE: Duration = Duration::from_secs(10);
+
 /// The failback state of one failover set.
 #[derive(Debug, Default)]
 struct FailbackController {
@@ -110,6 +113,8 @@ struct FailbackController {
     manual_move_at: Option<Mono>,
     /// Time, peer and result of the last comparison of connections.
     last_comparison: Option<(Instant, Member, Result<(), String>)>,
+    /// Since when a failback has waited for a director to which no copy is making progress.
+    incomplete_since: Option<Instant>,
 }
 
 impl FailbackController {
@@ -125,6 +130,7 @@ impl FailbackController {
     fn released(&mut self, handover: &Handover) {
         self.state_machine.released();
         self.last_comparison = None;
+        self.incomplete_since = None;
         handover.failback.set_status(&self.set, None);
     }
 
@@ -150,7 +156,8 @@ impl FailbackController {
         let find_candidate = |id| candidates.iter().find(|it| it.member.id == id);
         let verdict = match verdict {
             Verdict::Move(to) | Verdict::Compare(to) => {
-                match find_candidate(to).and_then(|it| it.lag_reason.clone()) {
+                let lag_reason = find_candidate(to).and_then(|it| it.lag_reason.clone());
+                match lag_reason.or_else(|| self.copy_lag_reason(&handover.fleet, to)) {
                     Some(reason) => Verdict::Wait(Waiting { to, until: Until::Fit(reason) }),
                     None => verdict,
                 }
@@ -182,6 +189,22 @@ impl FailbackController {
         }
     }
 
+    /// Returns a reason to wait while the director `to` gets the connections. A copy that fails does not hold the
+    /// failback up for long.
+    fn copy_lag_reason(&mut self, fleet: &FleetHandle, to: NodeId) -> Option<String> {
+        let waits = match fleet.connections.state_of(to) {
+            Some(CopyState::Copying) => true,
+            Some(CopyState::Incomplete) => {
+                self.incomplete_since.get_or_insert_with(Instant::now).elapsed() < COPY_PATIENCE
+            }
+            Some(CopyState::Complete | CopyState::Unavailable) | None => {
+                self.incomplete_since = None;
+                false
+            }
+        };
+        waits.then(|| "it is still receiving the open connections".to_owned())
+    }
+
     async fn fail_back_to(&mut self, handover: &Handover, to: &Member) {
         let moving = FailbackStatus {
             to: to.name.clone(),
@@ -193,6 +216,7 @@ impl FailbackController {
             fail_back_default_set(handover, &to.name).await
         } else {
             let reason = Trigger::Failback.reason(&to.name);
+            handover.fleet.hand_over_connections(&self.set, to.id).await;
             handover.fleet.move_set(&self.set, to.id, reason).await.is_ok()
         };
         if has_moved {

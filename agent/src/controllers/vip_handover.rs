@@ -78,6 +78,8 @@ pub(crate) struct Moved {
     pub to: String,
     /// The number that identifies the new holder's tenure.
     pub epoch: u64,
+    /// Whether the new holder had all connections.
+    pub connections_copied: bool,
 }
 
 /// The cause of a handover.
@@ -136,6 +138,7 @@ pub(crate) async fn move_vips(
     if let Trigger::Operator(context) = trigger {
         fleet.record_audit_entry(context, format!("failover --to {}", target.name)).await?;
     }
+    let mut connections_copied = false;
     if target.id == fleet.identity.id {
         // This node is the leader, so it gets the lease and the VIPs automatically if it does not have them yet.
         suppress_failback(handover, &target, trigger).await;
@@ -151,11 +154,13 @@ pub(crate) async fn move_vips(
             .unwrap_or_else(|elapsed| Err(timeout_error(elapsed)))
             .inspect_err(|_| withdraw_handover_reason(fleet))?;
         suppress_failback(handover, &target, trigger).await;
+        connections_copied = fleet.hand_over_connections(&SetName::DEFAULT, target.id).await;
         step_down(fleet, next_leader).await;
     }
-    wait_for_new_holder(fleet, from, &target, started_at, deadline)
+    let epoch = wait_for_new_holder(fleet, &target, started_at, deadline)
         .await
-        .inspect_err(|_| withdraw_handover_reason(fleet))
+        .inspect_err(|_| withdraw_handover_reason(fleet))?;
+    Ok(Moved { from, to: target.name, epoch, connections_copied })
 }
 
 /// Performs a handover that the failover controller has planned. The target need not be reachable from this node.
@@ -176,6 +181,9 @@ pub(super) async fn execute_planned_move(
         .await
         .inspect_err(|_| withdraw_handover_reason(fleet))?;
     suppress_failback(handover, target, trigger).await;
+    if planned.deficit.criterion == Criterion::Drained {
+        fleet.hand_over_connections(&SetName::DEFAULT, target.id).await;
+    }
     step_down(fleet, next_leader).await;
     Ok(())
 }
@@ -246,6 +254,7 @@ pub(crate) async fn before_stop(handover: &Handover, deadline: Instant) {
         hand_over_leadership(handover, &reason, deadline),
         named_sets::hand_over_all(&handover.fleet, &handover.observer, &reason, deadline),
     );
+    handover.fleet.connections.send_last_records().await;
 }
 
 async fn hand_over_leadership(handover: &Handover, reason: &str, deadline: Instant) {
@@ -265,6 +274,7 @@ async fn hand_over_leadership(handover: &Handover, reason: &str, deadline: Insta
         new_handover_state_machine(fleet, successor.id, Route::Direct).without_disk_test();
     let handover = async {
         if prepare_handover(fleet, machine, &successor, Trigger::Ranking(reason)).await.is_ok() {
+            fleet.hand_over_connections(&SetName::DEFAULT, successor.id).await;
             step_down(fleet, successor.id).await;
             let mut status = fleet.raft.status.clone();
             // An error indicates that the Raft thread has exited, so this node is no longer the leader either.
@@ -482,20 +492,19 @@ fn poll_deadline(started_at: Instant, deadline: Instant) -> Instant {
     started_at + (total - HOLDER_QUERY_RESERVE.min(total / 4))
 }
 
+/// Returns the epoch of the target's tenure.
 async fn wait_for_new_holder(
     fleet: &FleetHandle,
-    from: String,
     target: &Member,
     started_at: Instant,
     deadline: Instant,
-) -> Result<Moved, CallError> {
+) -> Result<u64, CallError> {
     let poll_until = poll_deadline(started_at, deadline);
-    let moved = |epoch| Moved { from: from.clone(), to: target.name.clone(), epoch };
     loop {
         // An unresponsive target must not use up the time that is reserved for finding the holder.
         let result = timeout_at(poll_until, query_tenure_epoch(fleet, target)).await;
         if let Ok(Some(epoch)) = result {
-            return Ok(moved(epoch));
+            return Ok(epoch);
         }
         let next_poll_at = Instant::now() + POLL_INTERVAL;
         if next_poll_at < poll_until {
@@ -513,7 +522,7 @@ async fn wait_for_new_holder(
                 let state = fleet.raft.state.borrow().state.clone();
                 match holders.next() {
                     // The target is still adding addresses, or this is its first response that arrives in time.
-                    Some((id, epoch)) if id == target.id => return Ok(moved(epoch)),
+                    Some((id, epoch)) if id == target.id => return Ok(epoch),
                     other => other
                         .and_then(|(id, _)| state.member(id))
                         .map_or("no node holds the VIPs".to_owned(), |member| {

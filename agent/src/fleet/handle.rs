@@ -19,6 +19,7 @@ use super::membership::removal_detection::MembershipState;
 use super::reports::status_report_store::StatusReports;
 use super::sets::failover_traces::FailoverTraces;
 use super::sets::set_handovers::SetHandovers;
+use crate::connection_copy::ConnectionCopy;
 use crate::fleet::reports::member_report::MemberReport;
 use crate::lease::LeaseHandle;
 use crate::node::identity::Identity;
@@ -68,6 +69,7 @@ pub(crate) struct FleetHandle {
     pub local: Arc<dyn LocalStatus>,
     /// The statuses that real servers push to this node while it leads.
     pub reports: StatusReports,
+    pub(crate) connections: ConnectionCopy,
     pub(crate) failback: FailbackHandle,
     pub(crate) set_handovers: SetHandovers,
     pub(crate) failover_traces: FailoverTraces,

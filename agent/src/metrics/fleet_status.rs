@@ -62,6 +62,13 @@ pub fn director_samples(status: &StatusResponse) -> Vec<Sample> {
         .collect()
 }
 
+pub(super) fn copy_samples(status: &StatusResponse) -> Vec<Sample> {
+    let copies = status.nodes.iter().filter_map(|it| Some((&it.name, it.connections.as_ref()?)));
+    copies
+        .map(|(name, it)| labelled_sample(&[("director", name), ("state", &it.state)], 1.0))
+        .collect()
+}
+
 /// Counts the causes that call for action.
 pub(super) fn fault_samples(status: &StatusResponse) -> Vec<Sample> {
     let Some(summary) = &status.summary else { return Vec::new() };

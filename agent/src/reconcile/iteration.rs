@@ -4,6 +4,7 @@
 //! the cost of a weight change does not grow with the table. If the cached table proves stale, the same round reads the
 //! whole table.
 
+mod connection_copy;
 pub(super) mod found_services;
 mod hashing;
 
@@ -22,8 +23,8 @@ use lvsmesh_core::kernel_diff::hash_schedulers::{
 };
 use lvsmesh_core::kernel_diff::ip_forwarding::follows_routes;
 use lvsmesh_core::kernel_diff::{
-    Action, Extent, Method, NodePlan, Observed, Op, Owned, Plan, ServiceKey, VirtualService,
-    arp_fault, diff_within, real_server_fault,
+    Action, Extent, GlobalsAction, Method, NodePlan, Observed, Op, Owned, Plan, ServiceKey,
+    SyncDaemon, VirtualService, arp_fault, diff_within, real_server_fault,
 };
 use lvsmesh_core::kernel_target::{Change, IncrementalPlanner, Interfaces};
 use lvsmesh_core::kernel_target::{
@@ -36,8 +37,9 @@ use lvsmesh_core::node_fault::NodeFault;
 use lvsmesh_core::routed_vips::{self, GroupTable};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::millis;
-use lvsmesh_kernel::{Kernel, Scope, ipvs_missing};
+use lvsmesh_kernel::{COPY_GUARD_TABLE, Kernel, Scope, ipvs_missing};
 
+use self::connection_copy::{CopyRound, with_switched_sysctls};
 use self::found_services::FoundServices;
 pub(crate) use self::hashing::ReorderRequest;
 use super::execute::{DEFAULT_REMEDY, Failure, describe_error, execute_ops};
@@ -49,6 +51,7 @@ use crate::node::interface_faults::missing_interface;
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::node::sysctl_pause::SysctlPause;
 use crate::raft::Applied;
+use crate::watch_channel::send_if_changed;
 
 /// Maximum length of [`NodeReport::obstacles`]. Further kernel errors usually have the same cause.
 const MAX_REPORTED_OBSTACLES: usize = 16;
@@ -60,8 +63,10 @@ pub(super) struct RoundRunner<K> {
     kernel: K,
     owner_record: OwnerRecord,
     guard: Option<Guard>,
-    /// In-memory copy of the ownership record on disk.
     owned: Owned,
+    /// The ownership record on disk. It may have more sysctls than `owned`.
+    stored: Owned,
+    copy: CopyRound,
     found: FoundServices,
     table_cache: TableCache,
     /// Whether the kernel may contain services that a dual-role node may have only as holder.
@@ -110,12 +115,16 @@ impl<K: Kernel> RoundRunner<K> {
         guard: Option<Guard>,
     ) -> Result<Self, OwnedError> {
         let owned = owner_record.load()?;
+        let mut copy = CopyRound::default();
+        copy.has_guard = owned.daemons.iter().any(SyncDaemon::is_for_copy);
         Ok(Self {
             node_id,
             kernel,
             owner_record,
             guard,
+            stored: owned.clone(),
             owned,
+            copy,
             found: FoundServices::default(),
             table_cache: TableCache::default(),
             has_holder_only_services: false,
@@ -141,13 +150,17 @@ impl<K: Kernel> RoundRunner<K> {
 
     /// Waits until this node's nftables tables may have changed, and makes the next round read them. Cancel safe.
     pub(super) async fn nft_tables_changed(&mut self) {
-        let tables: &[&str] = match (self.owned.marks, self.owned.conntrack) {
-            (false, false) => return std::future::pending().await,
-            (true, false) => &[MARK_TABLE],
-            (false, true) => &[CONNTRACK_TABLE],
-            (true, true) => &[MARK_TABLE, CONNTRACK_TABLE],
-        };
-        self.kernel.nft_tables_changed(tables).await;
+        let tables = [
+            (MARK_TABLE, self.owned.marks),
+            (CONNTRACK_TABLE, self.owned.conntrack),
+            (COPY_GUARD_TABLE, self.copy.has_guard),
+        ];
+        let tables: Vec<&str> = tables.into_iter().filter(|it| it.1).map(|it| it.0).collect();
+        if tables.is_empty() {
+            return std::future::pending().await;
+        }
+        self.kernel.nft_tables_changed(&tables).await;
+        self.expire_guard();
         self.table_cache.expire_nft_rules();
     }
 
@@ -193,10 +206,19 @@ impl<K: Kernel> RoundRunner<K> {
                 .is_some_and(|last| !last.remaining_actions.iter().any(Action::is_about_table))
     }
 
+    /// Whether what the last round has found changes the plan, so that the next round should not wait.
+    pub(super) fn has_new_plan(&mut self, applied: &Applied, holdings: &Holdings) -> bool {
+        self.update_plan(applied, holdings);
+        !self.pending_plan_change.is_none()
+    }
+
     /// Updates the plan and adds the difference to `pending_plan_change`.
     fn update_plan(&mut self, applied: &Applied, holdings: &Holdings) {
+        let copy_host = self.update_copy_host(&applied.state, holdings);
+        send_if_changed(&self.copy.shared.host, copy_host.clone());
         let holdings = Holdings {
-            is_table_active: !self.ignores_table,
+            copy_host,
+            is_table_active: !self.ignores_table && !self.can_idle_table(),
             has_foreign_services: self.last_round.is_none() || !self.report.foreign.is_empty(),
             ..holdings.clone()
         };
@@ -243,12 +265,16 @@ impl<K: Kernel> RoundRunner<K> {
             self.report.items.clear();
             return false;
         };
+        self.read_missing_facts(state, member).await;
         self.update_plan(applied, holdings);
+        while self.install_guard(depth).await {
+            self.update_plan(applied, holdings);
+        }
         let plan = self.planner.plan();
         let is_dual_role_holder = acts_in_both_roles(member, &plan)
             && !(holdings.sets.is_empty() && holdings.released_sets.is_empty());
         self.handed_over = match is_dual_role_holder {
-            true => HandedOverServices::new(state, &plan.real_server),
+            true => HandedOverServices::new(state, &plan),
             false => HandedOverServices::default(),
         };
         self.has_holder_only_services |= is_dual_role_holder;
@@ -262,6 +288,8 @@ impl<K: Kernel> RoundRunner<K> {
                 self.report.warnings.extend(paused_sync_warning(state.document(), &plan));
                 let needs_ipvs = member.is_director() && node_needs_table(state, &plan);
                 self.report_found_services(state, &outcome.observed);
+                let changed = self.pending_plan_change.services.clone();
+                self.finish_copy_round(state, member, &outcome.observed, &changed).await;
                 self.record_round_outcome(member, outcome, needs_ipvs, links);
                 true
             }
@@ -289,7 +317,8 @@ impl<K: Kernel> RoundRunner<K> {
         holdings: &Holdings,
         depth: ReadDepth,
     ) -> Result<PassOutcome, String> {
-        let scope = self.observation_scope(member, &self.planner.plan());
+        let mut scope = self.observation_scope(member, &self.planner.plan());
+        Self::add_copy_scope(&mut scope, state, member);
         let depth = if self.may_miss_found_services().await { ReadDepth::FullTable } else { depth };
         let is_full_read =
             depth == ReadDepth::FullTable || !scope.ipvs || self.table_cache.is_empty();
@@ -534,12 +563,17 @@ impl<K: Kernel> RoundRunner<K> {
 
     /// Writes the ownership record to disk if it changed.
     fn persist_ownership(&mut self, owned: &Owned) -> Result<(), String> {
-        if *owned != self.owned {
-            self.owner_record
-                .store(owned)
-                .map_err(|error| format!("{}; {}", chain(&error), error.hint()))?;
-            self.owned = owned.clone();
+        if *owned == self.owned {
+            return Ok(());
         }
+        let to_store = with_switched_sysctls(owned, &self.stored);
+        if to_store != self.stored {
+            self.owner_record
+                .store(&to_store)
+                .map_err(|error| format!("{}; {}", chain(&error), error.hint()))?;
+            self.stored = to_store;
+        }
+        self.owned = owned.clone();
         Ok(())
     }
 
@@ -569,9 +603,11 @@ impl<K: Kernel> RoundRunner<K> {
     }
 }
 
-/// Whether the node is ready even if `action` fails. That holds for `notrack` rules without source NAT.
+/// Whether the node is ready even if `action` fails. That holds for `notrack` rules without source NAT, and for the
+/// sync daemons of the copy.
 fn is_optional(action: &Action) -> bool {
     matches!(action, Action::Conntrack(ConntrackAction::Set(rules)) if rules.source_nat.is_empty())
+        || matches!(action, Action::Globals(GlobalsAction::StartDaemon(it)) if it.is_for_copy())
 }
 
 /// Whether the node is a director and a real server, by its roles or because a pool lists it.

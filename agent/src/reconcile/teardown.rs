@@ -1,7 +1,7 @@
 //! Removes all of lvsmesh's kernel objects from a machine that leaves its fleet.
 
 use lvsmesh_core::kernel_diff::left_behind;
-use lvsmesh_core::kernel_diff::{NodePlan, Plan, teardown as undo};
+use lvsmesh_core::kernel_diff::{NodePlan, Plan, SyncDaemon, teardown as undo};
 use lvsmesh_kernel::{Kernel, KernelError, Scope};
 
 use super::execute::execute_ops;
@@ -35,6 +35,9 @@ pub(crate) async fn teardown<K: Kernel>(
     }
     record.store(&before)?;
     let failures = execute_ops(kernel, &ops).await.failures;
+    if failures.is_empty() && owned.daemons.iter().any(SyncDaemon::is_for_copy) {
+        kernel.set_copy_guard(false).await?;
+    }
     record.store(if failures.is_empty() { &settled } else { &before })?;
     Ok(failures.into_iter().map(|failure| failure.description).collect())
 }

@@ -1,3 +1,4 @@
+mod connection_copy;
 mod conntrack;
 mod crash;
 mod dual_role;
@@ -517,6 +518,7 @@ impl LoopFixture {
             guard: None,
             report,
             routed: Default::default(),
+            connections: Default::default(),
         };
         Self {
             _directory: directory,

@@ -19,7 +19,8 @@ use super::problems::{Problem, Topic};
 use super::services::add_service_problems;
 use super::sole_voter::{demotion_warning, waiting_directors_warning};
 use super::{
-    addressing, directors, exclusive_items, found_services, routed_vips, trials, vip_groups,
+    addressing, connection_copies, directors, exclusive_items, found_services, routed_vips, trials,
+    vip_groups,
 };
 use crate::fleet::reports::director_differences::director_differences;
 use crate::fleet::reports::failure_impact::{
@@ -67,6 +68,7 @@ pub(super) fn collect_problems(
     for note in director_differences(state, &raft.voters, responses) {
         problems.push(Problem::note("lvsctl doctor --all", note.what).about(Topic::Advice));
     }
+    connection_copies::add_problems(problems, &status.nodes, responses);
     add_hash_table_problems(problems, state, responses);
     problems.extend(blocked_ca_rotation(state, responses));
     add_reported_problems(problems, evidence);

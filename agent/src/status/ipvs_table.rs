@@ -59,6 +59,13 @@ pub(crate) async fn read_table(
         connection_table_size: info.connection_table_size,
         services: services_to_proto(&listing, &owned),
         other_sets: kernel.fleet.other_set_names(),
+        copied_services: kernel
+            .fleet
+            .connections
+            .received_services()
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
         groups: groups.iter().map(|(key, vip)| (key.to_string(), vip.name.clone())).collect(),
         count: count.transpose().map_err(to_call_error)?,
     })

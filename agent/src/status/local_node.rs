@@ -32,6 +32,7 @@ use nix::net::if_::{Interface, if_nameindex};
 use tokio::sync::watch;
 
 use crate::config::Config;
+use crate::connection_copy::ConnectionCopy;
 use crate::discovery::warnings::SourceWarnings;
 use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::changes::served_state;
@@ -85,6 +86,7 @@ pub(crate) struct LocalNode {
     pub(crate) clone_detector: CloneDetector,
     pub(crate) joins: JoinTracker,
     pub(crate) listening_sockets: Listeners,
+    pub(crate) connections: ConnectionCopy,
     pub(crate) failback: FailbackHandle,
     pub(crate) observer: Observer,
     pub(crate) failover_readiness: watch::Sender<FailoverReadiness>,
@@ -135,6 +137,7 @@ impl LocalStatus for LocalNode {
         let mut response = MemberReport {
             status: self.node_status(&snapshot),
             warnings: self.warnings(&snapshot),
+            standby_copies: self.connections.report(),
             ..MemberReport::default()
         };
         self.fill_agent(&snapshot, &mut response);

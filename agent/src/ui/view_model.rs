@@ -234,6 +234,9 @@ fn node_json(status: &StatusResponse, it: &NodeStatus) -> Value {
     if !it.unready.is_empty() {
         node["unready"] = it.unready.clone().into();
     }
+    if let Some(copy) = &it.connections {
+        node["connections"] = json!({ "state": copy.state, "reason": copy.reason });
+    }
     node
 }
 

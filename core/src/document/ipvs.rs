@@ -18,7 +18,7 @@ use crate::model::{Connections, IpForward, Ipvs, Sync, SysctlProfile, Sysctls, T
 settings! {
     IPVS, SETTINGS: Ipvs { timeouts, sync, sysctls }
     Key::new("timeouts", Kind::Map(&TIMEOUTS), "Connection timeouts, in whole seconds");
-    Key::new("sync", Kind::Map(&SYNC), "Connection synchronization from the holder to the standbys");
+    Key::new("sync", Kind::Map(&SYNC), "The kernel's multicast of connections, instead of the agents' copy");
     Key::new("sysctls", Kind::Map(&SYSCTLS), "Settings in `net.ipv4.vs`");
     Key::new("connections", Kind::Word(&Connections::KEYWORDS),
         "Whether established connections survive a failover").defaults_to(literal!("drop"))

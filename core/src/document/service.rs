@@ -44,7 +44,7 @@ settings! {
         the mark").up_to(64);
     Key::new("scheduler", Kind::Word(&Scheduler::KEYWORDS),
         "IPVS scheduler").defaults_to(literal!("wlc"))
-        .in_files("`mh` with `mh-port` where hashing keeps the connections, otherwise `wlc`");
+        .in_files("`mh` with `mh-port` where hashing can keep the connections, otherwise `wlc`");
     Key::new("flags", Kind::List(&Kind::Word(&SchedulerFlag::KEYWORDS)), "Scheduler flags").up_to(7);
     Key::new("one_packet", Kind::Boolean, "One-packet scheduling, for UDP and `fwmark`").defaults_to(literal!(false))
         => one_packet.omit_default();

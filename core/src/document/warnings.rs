@@ -1,6 +1,6 @@
 //! Warnings about valid documents that may not behave as their authors expect.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::draft::SILENT_UDP_TIMEOUT;
@@ -8,8 +8,8 @@ use super::failover_sets;
 use super::service::loopback;
 use crate::model::text::summarize;
 use crate::model::{
-    Attach, Connections, Discovery, Document, Failback, Forwarding, NoQuorum, Pool, PoolSource,
-    Registry, Scheduler, Service, text,
+    Attach, Discovery, Document, Failback, Forwarding, NoQuorum, Pool, PoolSource, Registry,
+    Scheduler, Service, text,
 };
 use crate::model::{PoolIndex, VipIndex};
 
@@ -224,7 +224,7 @@ fn failback_warning(document: &Document) -> Option<String> {
     }
     match (fleet.failback, &fleet.ipvs.sync) {
         (Failback::Delayed(delay), None) if !unkept_services(document).is_empty() => Some(format!(
-            "fleet.failback: without `fleet.ipvs.sync`, the preferred director has no IPVS entries for the open connections; the VIPs move back after {} regardless",
+            "fleet.failback: with `connections: drop`, the preferred director has no IPVS entries for the open connections; the VIPs move back after {} regardless",
             text::duration(delay)
         )),
         (Failback::Immediate, Some(_)) => Some(
@@ -360,29 +360,14 @@ fn connection_loss_warnings(document: &Document) -> Vec<String> {
             "fleet.ipvs.sysctls.values: with `sync_qlen_max` 0 the kernel sends nothing, so `fleet.ipvs.sync` has no effect".to_owned(),
         ];
     }
-    let remedy = |service: &Service| match ipvs.connections {
-        Connections::Drop => {
-            "to keep them, run `lvsctl fleet set ipvs.connections=` (after `lvsctl upgrade finalize`, in an upgraded \
-             fleet) and then `lvsctl service set NAME scheduler=`"
-        }
-        Connections::Keep | Connections::Auto if service.scheduler == Scheduler::Mh => {
-            "with `persistence`, they need `fleet.ipvs.sync`, or `mh` without the flag `mh-port`"
-        }
-        Connections::Keep | Connections::Auto => {
-            "without the scheduler `mh`, they need `fleet.ipvs.sync`"
-        }
-    };
-    let mut by_remedy: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for service in unkept_services(document) {
-        by_remedy.entry(remedy(service)).or_default().push(&service.name);
-    }
-    let warning = |(remedy, lost): (&str, Vec<&str>)| {
+    let lost: Vec<&str> = unkept_services(document).iter().map(|it| it.name.as_str()).collect();
+    Vec::from_iter((!lost.is_empty()).then(|| {
         format!(
-            "fleet.ipvs.connections: open connections of {} will not survive a failover; {remedy}",
+            "fleet.ipvs.connections: open connections of {} will not survive a failover; to keep them, run `lvsctl \
+             fleet set ipvs.connections=` (after `lvsctl upgrade finalize`, in an upgraded fleet)",
             summarize(&lost)
         )
-    };
-    by_remedy.into_iter().map(warning).collect()
+    }))
 }
 
 /// Returns the services whose connections another setting could keep through a failover.
@@ -390,8 +375,7 @@ fn unkept_services(document: &Document) -> Vec<&Service> {
     let groups = VipIndex::new(document);
     let ipvs = &document.fleet.ipvs;
     let is_lost = |it: &&Service| {
-        let has_no_connections =
-            it.one_packet || (it.is_udp() && ipvs.connections != Connections::Keep);
+        let has_no_connections = it.one_packet || it.is_udp();
         let is_kept = ipvs.keeps_connections_of(it) || groups.routed_group(it).is_some();
         !has_no_connections && !is_kept && !it.source_nat
     };
@@ -404,7 +388,7 @@ mod tests {
 
     use super::*;
     use crate::document::{Value, decode};
-    use crate::model::{Fleet, Ipvs, Pool, RealServer, Sorry, Sync, Vip};
+    use crate::model::{Connections, Fleet, Ipvs, Pool, RealServer, Sorry, Sync, Vip};
 
     fn document_with_service(
         connections: Connections,
@@ -425,16 +409,6 @@ mod tests {
             services: vec![Service { scheduler, ..Service::new("web", "web", 80, "web") }],
             ..Document::default()
         }
-    }
-
-    #[test]
-    fn persistence_is_named_as_the_cause_for_a_service_that_hashes_ports() {
-        let mut document = document_with_service(Connections::Auto, Scheduler::Mh, false);
-        document.services[0].flags.insert(crate::model::SchedulerFlag::MhPort);
-        assert_eq!(connection_loss_warnings(&document), [""; 0]);
-        document.services[0].persistence.timeout = Duration::from_secs(300);
-        let lines = connection_loss_warnings(&document);
-        assert!(lines.len() == 1 && lines[0].contains("with `persistence`"), "{lines:?}");
     }
 
     /// Decodes a minimal VIP group with the given `preference`.
@@ -504,13 +478,11 @@ mod tests {
 
     #[test]
     fn warnings_for_thousands_of_services_are_truncated() {
-        for connections in [Connections::Drop, Connections::Keep] {
-            let mut document = document_with_service(connections, Scheduler::Wlc, false);
-            document.services =
-                (0..8000).map(|n| Service::new(&format!("web-{n}"), "web", 80, "web")).collect();
-            let lines = advice(&document).join("\n");
-            assert!(lines.len() < 2000 && lines.contains("and 7995 more"), "{lines}");
-        }
+        let mut document = document_with_service(Connections::Drop, Scheduler::Wlc, false);
+        document.services =
+            (0..8000).map(|n| Service::new(&format!("web-{n}"), "web", 80, "web")).collect();
+        let lines = advice(&document).join("\n");
+        assert!(lines.len() < 2000 && lines.contains("and 7995 more"), "{lines}");
     }
 
     #[test]
@@ -520,8 +492,8 @@ mod tests {
         let cases = [
             (Drop, Scheduler::Wlc, false, Some("fleet.ipvs.connections")),
             (Drop, Scheduler::Mh,  false, Some("fleet.ipvs.connections")),
-            (Auto, Scheduler::Wlc, false, Some("fleet.ipvs.connections")),
-            (Keep, Scheduler::Sh,  false, Some("fleet.ipvs.connections")),
+            (Auto, Scheduler::Wlc, false, None),
+            (Keep, Scheduler::Sh,  false, None),
             (Auto, Scheduler::Mh,  false, None),
             (Keep, Scheduler::Mh,  false, None),
             (Keep, Scheduler::Wlc, true,  None),
@@ -623,7 +595,7 @@ mod tests {
                 Some(part) => assert!(lines.len() == 1 && lines[0].contains(part), "{context}"),
             }
         }
-        let mut document = document_with_service(Connections::Auto, Scheduler::Wlc, false);
+        let mut document = document_with_service(Connections::Drop, Scheduler::Wlc, false);
         document.fleet.failback = delayed;
         document.vips.push(vip_with_preference(&["lvs-1"]));
         assert!(advice(&document).concat().contains("the preferred director has no IPVS entries"));

@@ -170,7 +170,7 @@ impl Fnv1a {
         Self(0xcbf2_9ce4_8422_2325)
     }
 
-    fn hash_address(&mut self, address: IpAddr) {
+    pub(crate) fn hash_address(&mut self, address: IpAddr) {
         match address {
             IpAddr::V4(address) => {
                 self.update(&[4]);

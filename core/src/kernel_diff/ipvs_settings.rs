@@ -1,8 +1,9 @@
 //! Global IPVS settings: connection timeouts and the sync daemon.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
+use super::LOOPBACK;
 use crate::model::keyword_enum;
 
 keyword_enum!(
@@ -86,7 +87,39 @@ pub struct SyncDaemon {
     pub ttl: u8,
 }
 
+/// The multicast group of the copy's sync daemons. Their messages never leave `lo`.
+pub const COPY_GROUP: Ipv4Addr = Ipv4Addr::new(239, 192, 76, 86);
+/// The port to which the copy's master daemon sends.
+pub const COPY_MASTER_PORT: u16 = 7408;
+/// The port on which the copy's backup daemon receives.
+pub const COPY_BACKUP_PORT: u16 = 7409;
+/// The size of the master daemon's messages. A crash loses the last one, and smaller ones cost more CPU time.
+pub const COPY_MESSAGE_LEN: u16 = 1400;
+
 impl SyncDaemon {
+    /// Returns the two daemons of the copy. The agent ignores the master's ID, which only serves to restart it.
+    fn for_copy(master_id: u8) -> [Self; 2] {
+        let daemon = |role, sync_id: u8, max_length, port| Self {
+            role,
+            interface: LOOPBACK.to_owned(),
+            sync_id: sync_id.into(),
+            max_length,
+            group: Some(COPY_GROUP.into()),
+            port,
+            ttl: 1,
+        };
+        [
+            daemon(SyncRole::Master, master_id, COPY_MESSAGE_LEN, COPY_MASTER_PORT),
+            daemon(SyncRole::Backup, 0, 0, COPY_BACKUP_PORT),
+        ]
+    }
+
+    /// Whether this is one of the two daemons of the copy.
+    #[must_use]
+    pub fn is_for_copy(&self) -> bool {
+        self.interface == LOOPBACK && self.group == Some(COPY_GROUP.into())
+    }
+
     /// Whether the `running` daemon has this configuration. Ignores `max_length`, which the kernel adjusts to the
     /// interface.
     pub(super) fn matches_running(&self, running: &Self) -> bool {
@@ -117,7 +150,7 @@ pub struct Globals {
 }
 
 /// With this sysctl, a director that runs the backup sync daemon forwards nothing.
-pub(crate) const BACKUP_ONLY: &str = "net/ipv4/vs/backup_only";
+pub const BACKUP_ONLY: &str = "net/ipv4/vs/backup_only";
 
 /// The desired global IPVS settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -129,12 +162,16 @@ pub struct WantedGlobals {
     /// Whether to run the daemon as both master and backup. Routed VIPs and named failover sets need this, because
     /// every director then has its own connections.
     pub both_roles: bool,
+    /// The sync ID of the copy's master daemon, if the director runs the copy's daemons. It then has no `daemon`.
+    pub copy: Option<u8>,
 }
 
 impl WantedGlobals {
     /// Returns the daemons to run.
     pub(super) fn daemons(&self) -> Vec<SyncDaemon> {
-        let Some(daemon) = &self.daemon else { return Vec::new() };
+        let Some(daemon) = &self.daemon else {
+            return self.copy.into_iter().flat_map(SyncDaemon::for_copy).collect();
+        };
         let roles = [SyncRole::Master, SyncRole::Backup]
             .into_iter()
             .filter(|role| self.both_roles || *role == daemon.role);

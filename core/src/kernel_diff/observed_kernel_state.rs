@@ -41,6 +41,14 @@ impl Observed {
     }
 }
 
+impl Owned {
+    /// Whether lvsmesh has started this running sync daemon.
+    #[must_use]
+    pub fn includes_daemon(&self, running: &SyncDaemon) -> bool {
+        running.is_for_copy() || self.daemons.iter().any(|it| it.matches_running(running))
+    }
+}
+
 /// The ownership record: the kernel objects that lvsmesh manages. Each is recorded on disk *before* it is created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Owned {

@@ -46,13 +46,20 @@ impl ServiceIndex {
     /// Returns the service of an entry with this protocol, as the kernel spells it, and virtual address.
     #[must_use]
     pub fn service_of(&self, protocol: &str, virtual_address: SocketAddr) -> Option<ServiceKey> {
+        let protocol =
+            Protocol::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(protocol));
+        self.service_at(protocol, virtual_address)
+    }
+
+    /// Like [`Self::service_of`]. The template of a firewall mark has no protocol.
+    pub(crate) fn service_at(
+        &self,
+        protocol: Option<Protocol>,
+        virtual_address: SocketAddr,
+    ) -> Option<ServiceKey> {
         let (address, port) = (virtual_address.ip(), virtual_address.port());
         let existing = |key: ServiceKey| self.keys.contains(&key).then_some(key);
-        let Some(protocol) =
-            Protocol::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(protocol))
-        else {
-            return existing(mark_of_template(address));
-        };
+        let Some(protocol) = protocol else { return existing(mark_of_template(address)) };
         let marks = self.marks.get(&address).map_or(&[][..], Vec::as_slice);
         let is_marked = |marking: &Marking| {
             marking.protocol == protocol

@@ -98,6 +98,7 @@ fn settings_from_document(document: &Document, roles: &GroupRoles) -> DirectorSe
         port: sync.port,
         ttl: sync.ttl,
     });
+    let copy = roles.runs_copy.then_some(roles.copy_host.master_restarts);
     let excluded = roles.excluded_addresses(document);
     let mut marks = mark_rules(document);
     marks.retain(|rule| rule.addresses.is_disjoint(&excluded));
@@ -113,7 +114,7 @@ fn settings_from_document(document: &Document, roles: &GroupRoles) -> DirectorSe
     let timeouts =
         timeouts.into_iter().filter_map(|(kind, duration)| Some((kind, seconds(duration?))));
     DirectorSettings {
-        globals: WantedGlobals { timeouts: timeouts.collect(), daemon, both_roles },
+        globals: WantedGlobals { timeouts: timeouts.collect(), daemon, both_roles, copy },
         sysctls: arp_settings.collect(),
         marks,
         conntrack,

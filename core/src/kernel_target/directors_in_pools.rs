@@ -100,7 +100,8 @@ pub fn undeclared_address_faults(
     local_addresses: &BTreeSet<Address>,
 ) -> Vec<NodeFault> {
     let backup_only = Sysctl(BACKUP_ONLY.to_owned());
-    let forwards_nothing = plan.director.globals.daemon.is_some()
+    let globals = &plan.director.globals;
+    let forwards_nothing = (globals.daemon.is_some() || globals.copy.is_some())
         && plan.director.sysctls.get(&backup_only) == Some(&Want::Exactly(1));
     if forwards_nothing || !has_several_directors(state) {
         return Vec::new();

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
+use super::copy_roles::{CopyHost, CopyPolicy};
 use super::standby_tables::allows_backup_only;
 use crate::kernel_diff::ServiceKey;
-use crate::model::{Document, Listen, NodeId, Service, SetName, Vip};
+use crate::model::{Document, Listen, Member, NodeId, Service, SetName, Vip};
 use crate::state::State;
+use crate::version::Feature;
 
 /// What a director holds, or prepares to take over. The default value is a standby.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,10 +22,12 @@ pub struct Holdings {
     pub claimed_groups: BTreeSet<String>,
     /// The failover sets whose tenure ended less than [`HANDOVER_TIME`](super::HANDOVER_TIME) ago.
     pub released_sets: BTreeSet<SetName>,
-    /// Whether the kernel may act on its IPVS table, because `backup_only` is not known to be in effect.
+    /// Whether the kernel may act on its IPVS table, because `backup_only` is not known to be in effect. Under the copy,
+    /// it is enough that one write puts it into effect.
     pub is_table_active: bool,
     /// Whether another program has IPVS services on the node.
     pub has_foreign_services: bool,
+    pub copy_host: CopyHost,
 }
 
 impl Holdings {
@@ -89,10 +94,26 @@ pub(super) struct GroupRoles {
     pub(super) allows_backup_only: bool,
     /// Whether it may, and the kernel already ignores its table because of that.
     pub(super) has_idle_table: bool,
+    pub(super) copy_policy: Arc<CopyPolicy>,
+    pub(super) copy_host: CopyHost,
+    /// Whether the node runs the sync daemons of the copy.
+    pub(super) runs_copy: bool,
+    /// Whether the node may get packets of connections that began on another director.
+    pub(super) expects_takeover: bool,
 }
 
 impl GroupRoles {
     pub(super) fn new(state: &State, node: NodeId, holdings: &Holdings) -> Self {
+        Self::with_policy(state, node, holdings, Arc::new(CopyPolicy::new(state)))
+    }
+
+    /// Like [`Self::new`], for a caller that has the policy of `state`.
+    pub(super) fn with_policy(
+        state: &State,
+        node: NodeId,
+        holdings: &Holdings,
+        copy_policy: Arc<CopyPolicy>,
+    ) -> Self {
         let (document, member) = (state.document(), state.member(node));
         let mut allowed_sets = document.failover_sets();
         allowed_sets.retain(|set| member.is_some_and(|member| document.may_hold(set, member)));
@@ -109,8 +130,14 @@ impl GroupRoles {
                 released.insert(vip.name.clone());
             }
         }
-        let allows_backup_only =
-            allows_backup_only(state.declared_document()) && !holdings.has_foreign_services;
+        let runs_copy = member.is_some_and(Member::is_director)
+            && copy_policy.runs_on(&holdings.copy_host, &excluded);
+        let allows_backup_only = allows_backup_only(state.declared_document(), runs_copy)
+            && !holdings.has_foreign_services;
+        let is_standby = held.len() + excluded.len() < document.held().count();
+        let expects_takeover = is_standby
+            || holdings.copy_host.is_near_takeover
+            || !state.allows(Feature::CONNECTION_COPY);
         Self {
             node,
             has_tenure: !holdings.sets.is_empty(),
@@ -119,13 +146,22 @@ impl GroupRoles {
             released,
             allows_backup_only,
             has_idle_table: allows_backup_only && !holdings.is_table_active,
+            copy_policy,
+            copy_host: holdings.copy_host.clone(),
+            runs_copy,
+            expects_takeover,
         }
     }
 
     /// Whether a director that is also a real server has the same IPVS services in both roles.
     pub(super) fn has_same_services(&self, other: &Self) -> bool {
-        (&self.held, &self.released, self.has_idle_table)
-            == (&other.held, &other.released, other.has_idle_table)
+        (&self.held, &self.released, self.has_idle_table, self.runs_copy)
+            == (&other.held, &other.released, other.has_idle_table, other.runs_copy)
+    }
+
+    /// Whether the node gets no packets from clients.
+    pub(super) fn is_idle(&self) -> bool {
+        self.held.is_empty() && self.released.is_empty()
     }
 
     pub(super) fn holds(&self, vip: &Vip) -> bool {

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::copy_roles::{CopyPolicy, CopyRoles};
 use super::director_settings::plan_director_settings;
 use super::document_index::ByName;
 use super::forwarding_setup::{self, NatSettings};
@@ -95,9 +96,19 @@ impl IncrementalPlanner {
         self.cached.as_ref().map_or_default(|cached| Arc::clone(&cached.plan))
     }
 
+    /// Returns the node's part in the copy of the connections, as of the last update.
+    #[must_use]
+    pub fn copy_roles(&self) -> CopyRoles {
+        self.cached.as_ref().map_or_default(|it| CopyRoles::new(&it.state, &it.roles, &it.plan))
+    }
+
     /// Updates the plan to match `state` and `holdings`, and returns what changed.
     pub fn update_holding(&mut self, state: &Arc<State>, holdings: &Holdings) -> Change {
-        let roles = GroupRoles::new(state, self.node_id, holdings);
+        let copy_policy = match self.cached.as_ref().filter(|it| Arc::ptr_eq(&it.state, state)) {
+            Some(cached) => Arc::clone(&cached.roles.copy_policy),
+            None => Arc::new(CopyPolicy::new(state)),
+        };
+        let roles = GroupRoles::with_policy(state, self.node_id, holdings, copy_policy);
         if let Some(cached) = &mut self.cached
             && let Some(change) = cached.try_update_incrementally(self.node_id, state, &roles)
         {

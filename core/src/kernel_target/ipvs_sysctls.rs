@@ -29,15 +29,17 @@ const RESCHEDULE_AFTER_FIN: Value = Value::Fixed(3);
 #[rustfmt::skip]
 pub const SYSCTL_RULES: &[SysctlRule] = {
     use Precedence::{Default, Required};
-    use Value::{Fixed, OneBelow};
+    use Value::{Fixed, OneBelow, Unchanged};
     &[
+        rule("backup_only",             Fixed(1),                Required, COPY_ON_IDLE_REAL_SERVER),
         // Each director runs the backup daemon, and would forward nothing.
+        rule("backup_only",             Fixed(0),                Required, COPY),
         rule("backup_only",             Fixed(0),                Required, SYNC_IN_BOTH_ROLES),
         rule("backup_only",             Fixed(1),                Default,  STANDBY_KEEPS_PERSISTENT_SERVICE),
         // The kernel would give a client that reuses a closed port the real server of its old entry. After a drain or a
         // failure, that is not where the next director's hash sends it. With conntrack, rescheduling would drop the
         // SYN.
-        rule("conn_reuse_mode",         RESCHEDULE_AFTER_FIN,    Default,  HASHING_WITHOUT_CONNTRACK),
+        rule("conn_reuse_mode",         RESCHEDULE_AFTER_FIN,    Default,  ONLY_HASHING_WITHOUT_CONNTRACK),
         rule("conntrack",               Fixed(1),                Required, SOURCE_NAT),
         rule(EXPIRE_NODEST_CONN,        Fixed(1),                Default,  CONNECTIONS_WITHOUT_PROFILE),
         rule(EXPIRE_NODEST_CONN,        Fixed(1),                Default,  UDP_FLOWS).warns(
@@ -56,20 +58,67 @@ pub const SYSCTL_RULES: &[SysctlRule] = {
         rule("sloppy_sctp",             Fixed(1),                Default,  ROUTED),
         rule("sloppy_sctp",             Fixed(1),                Default,  KEEP_WITHOUT_SYNC),
         rule("sloppy_tcp",              Fixed(1),                Default,  ROUTED),
-        rule("sloppy_tcp",              Fixed(1),                Default,  HASHING),
+        rule("sloppy_tcp",              Fixed(1),                Default,  HASHING_AROUND_TAKEOVER),
+        // The first packet of a flow is skipped, so that a DNS query costs no record. A TCP connection is established
+        // by its second.
+        rule("sync_period",             Fixed(2),                Required, COPY_WITH_UDP),
+        rule("sync_period",             Fixed(0),                Required, COPY),
         // Sync each connection immediately, then every 10 s while it has traffic. By default the kernel repeats a
         // connection only every 50 packets, so a quiet one would not reach a director that has rebooted.
         rule("sync_period",             Fixed(0),                Default,  ROUTED_WITH_SYNC),
         rule("sync_period",             Fixed(0),                Default,  KEPT_BY_SYNC_WITHOUT_TIMING),
+        rule("sync_persist_mode",       Fixed(0),                Required, COPY),
+        rule("sync_ports",              Fixed(1),                Required, COPY),
+        rule("sync_qlen_max",           Unchanged,               Required, COPY),
+        // The kernel would not sync a new entry whose timeout is below both 10 s and this period.
+        rule("sync_refresh_period",     Fixed(1),                Required, COPY_WITH_SHORT_TIMEOUT),
+        rule("sync_refresh_period",     Fixed(60),               Required, COPY),
         rule("sync_refresh_period",     Fixed(10),               Default,  ROUTED_WITH_SYNC),
         rule("sync_refresh_period",     Fixed(10),               Default,  KEPT_BY_SYNC_WITHOUT_TIMING),
+        rule("sync_retries",            Fixed(0),                Required, COPY),
+        rule("sync_sock_size",          Fixed(0),                Required, COPY),
+        rule("sync_threshold",          Fixed(0),                Required, COPY),
         rule("sync_threshold",          Fixed(0),                Default,  ROUTED_WITH_SYNC),
         // The kernel requires a threshold below the period (`proc_do_sync_threshold`), and its default is 3.
         rule("sync_threshold",          OneBelow("sync_period"), Default,  SHORT_SYNC_PERIOD),
         // The second packet establishes a TCP connection, and the kernel does not sync at the first
         // (`ip_vs_sync_conn_needed`).
         rule("sync_threshold",          Fixed(2),                Default,  KEPT_BY_SYNC),
+        rule("sync_version",            Fixed(1),                Required, COPY),
     ]
+};
+
+const COPY: Condition = Condition {
+    text: "The [copy](../guides/connections.md) runs on the director",
+    holds: |inputs| inputs.director.is_some_and(|director| director.roles.runs_copy),
+};
+
+const COPY_ON_IDLE_REAL_SERVER: Condition = Condition {
+    text: "The copy runs on a standby that is a real server with direct routing or a tunnel, unless there are named \
+           failover sets, routed groups, trials or foreign IPVS services",
+    holds: |inputs| {
+        inputs.director.is_some_and(|Director { roles, real_server_config, .. }| {
+            roles.runs_copy
+                && roles.allows_backup_only
+                && roles.is_idle()
+                && !real_server_config.addresses.is_empty()
+        })
+    },
+};
+
+const COPY_WITH_UDP: Condition = Condition {
+    text: "The copy runs, and a UDP service lacks `one_packet`",
+    holds: |inputs| inputs.meets(COPY) && inputs.meets(UDP_FLOWS),
+};
+
+const COPY_WITH_SHORT_TIMEOUT: Condition = Condition {
+    text: "The copy runs, and a connection or persistence timeout is 10 s or less",
+    holds: |inputs| {
+        let timeouts = inputs.document.fleet.ipvs.timeouts;
+        let persistence = inputs.document.services.iter().map(|it| it.persistence.timeout);
+        let mut all = [timeouts.tcp, timeouts.udp].into_iter().flatten().chain(persistence);
+        inputs.meets(COPY) && all.any(|timeout| (1..=10).contains(&timeout.as_secs()))
+    },
 };
 
 const CONNECTIONS_WITHOUT_PROFILE: Condition = Condition {
@@ -119,8 +168,7 @@ const KEEP_WITHOUT_SYNC: Condition = Condition {
 };
 
 const HASHING: Condition = Condition {
-    text: "Hashing keeps the connections: `connections: keep` without `sync`, or `auto` with a TCP service that uses \
-           `mh`",
+    text: "Hashing is used",
     holds: |inputs| {
         let mut services = inputs.document.services.iter();
         inputs.meets(KEEP_WITHOUT_SYNC)
@@ -129,15 +177,28 @@ const HASHING: Condition = Condition {
     },
 };
 
+const HASHING_AROUND_TAKEOVER: Condition = Condition {
+    text: "Hashing is used (`connections: keep` without `sync`, or `auto` with a TCP service that has `mh`), on a \
+           standby and [after a takeover](../guides/connections.md#hashing)",
+    holds: |inputs| {
+        inputs.meets(HASHING) && inputs.director.is_some_and(|it| it.roles.expects_takeover)
+    },
+};
+
 const HASHING_WITH_SLOPPY_TCP: Condition = Condition {
-    text: "Hashing keeps the connections, and `sloppy_tcp` is 1",
+    text: "Hashing is used, and `sloppy_tcp` is 1",
     holds: |inputs| inputs.meets(HASHING) && inputs.value("sloppy_tcp") == Some(1),
 };
 
-const HASHING_WITHOUT_CONNTRACK: Condition = Condition {
-    text: "Hashing keeps the connections, without `sync`, `source_nat` or `conntrack`",
+const ONLY_HASHING_WITHOUT_CONNTRACK: Condition = Condition {
+    text: "Hashing is used, a standby gets no copy, and there is no `sync`, `source_nat` or `conntrack`",
     holds: |inputs| {
+        let host = inputs.director.map(|director| &director.roles.copy_host);
         inputs.meets(HASHING)
+            && (!inputs.meets(COPY)
+                || inputs.meets(ROUTED)
+                || host.is_some_and(|it| it.lacks_receiver))
+            && !host.is_some_and(|it| it.has_conntrack)
             && !inputs.has_sync()
             && inputs.value("conntrack") != Some(1)
             && !inputs.document.services.iter().any(|it| it.source_nat)
@@ -207,6 +268,8 @@ pub enum Value {
     Fixed(i64),
     /// One less than the value of another sysctl.
     OneBelow(&'static str),
+    /// The kernel's value stays.
+    Unchanged,
 }
 
 /// Formats the value as Markdown, for the reference.
@@ -215,6 +278,7 @@ impl fmt::Display for Value {
         match self {
             Self::Fixed(value) => write!(f, "{value}"),
             Self::OneBelow(name) => write!(f, "One below `{name}`"),
+            Self::Unchanged => f.write_str("Unchanged"),
         }
     }
 }
@@ -262,19 +326,22 @@ impl<'a> Inputs<'a> {
 
     /// Returns the value of a sysctl, or `None` if it is left as it is.
     fn value(&self, name: &str) -> Option<i64> {
-        self.rule_value(name, Precedence::Required)
-            .or_else(|| self.configured.get(name).copied())
-            .or_else(|| self.rule_value(name, Precedence::Default))
-    }
-
-    fn rule_value(&self, name: &str, precedence: Precedence) -> Option<i64> {
-        let rule = SYSCTL_RULES.iter().find(|rule| {
-            rule.name == name && rule.precedence == precedence && self.meets(rule.condition)
-        })?;
-        match rule.value {
+        let value = self
+            .rule_value(name, Precedence::Required)
+            .or_else(|| self.configured.get(name).copied().map(Value::Fixed))
+            .or_else(|| self.rule_value(name, Precedence::Default));
+        match value? {
             Value::Fixed(value) => Some(value),
             Value::OneBelow(other) => Some(self.value(other)? - 1),
+            Value::Unchanged => None,
         }
+    }
+
+    fn rule_value(&self, name: &str, precedence: Precedence) -> Option<Value> {
+        let rule = SYSCTL_RULES.iter().find(|rule| {
+            rule.name == name && rule.precedence == precedence && self.meets(rule.condition)
+        });
+        rule.map(|rule| rule.value)
     }
 
     fn meets(&self, condition: Condition) -> bool {

@@ -3,8 +3,9 @@
 //! It normally has none, because it would schedule the holder's packets a second time. There are two exceptions:
 //!
 //! - Just after a failover, clients' packets still arrive. Without a service, the node's own TCP would reset them.
-//! - The kernel discards a synchronized persistence template unless it has the template's real server. A standby
-//!   therefore keeps a persistent service while `backup_only` makes its kernel ignore the table.
+//! - The kernel neither counts a synchronized connection nor uses a template unless it has the real server. While
+//!   `backup_only` makes its kernel ignore the table, a standby therefore keeps all services under the copy, and the
+//!   persistent ones with `sync`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +15,7 @@ use super::document_index::DocumentIndex;
 use super::holdings::GroupRoles;
 use super::ipvs_table::service_key;
 use super::real_server_setup::plan_real_server_config;
-use crate::kernel_diff::{RealServerConfig, ServiceKey};
+use crate::kernel_diff::{NodePlan, RealServerConfig, ServiceKey};
 use crate::model::{Document, Scheduler, Service, Vip};
 use crate::state::State;
 
@@ -34,22 +35,24 @@ pub(super) enum StandbyService {
 impl StandbyService {
     pub(super) fn new(state: &State, service: &Service, vip: &Vip, roles: &GroupRoles) -> Self {
         if roles.released.contains(&vip.name) {
-            Self::after_release(state, service)
-        } else if roles.has_idle_table && !service.persistence.timeout.is_zero() {
+            Self::after_release(state, service, roles.runs_copy)
+        } else if roles.has_idle_table
+            && (roles.runs_copy || !service.persistence.timeout.is_zero())
+        {
             Self::Complete
         } else {
             Self::Absent
         }
     }
 
-    fn after_release(state: &State, service: &Service) -> Self {
+    fn after_release(state: &State, service: &Service, runs_copy: bool) -> Self {
         let ipvs = &state.document().fleet.ipvs;
         if !ipvs.connections.are_kept() || !has_several_directors(state) {
             Self::Absent
         } else if service.hashes_alike() {
             // The successor sends only what this table also gives to this machine.
             Self::Complete
-        } else if ipvs.sync.is_some() && service.scheduler != Scheduler::Dh {
+        } else if (runs_copy || ipvs.sync.is_some()) && service.scheduler != Scheduler::Dh {
             Self::KnownConnections
         } else {
             Self::Absent
@@ -57,7 +60,7 @@ impl StandbyService {
     }
 }
 
-/// The IPVS services that a real server with this configuration keeps for [`HANDOVER_TIME`] after a tenure.
+/// The IPVS services that a real server with this plan keeps for [`HANDOVER_TIME`] after a tenure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HandedOverServices {
     /// Those that need no change, so that they can also outlast a crash of the agent.
@@ -67,10 +70,10 @@ pub struct HandedOverServices {
 
 impl HandedOverServices {
     #[must_use]
-    pub fn new(state: &State, config: &RealServerConfig) -> Self {
-        let mut found = Self::default();
-        for (service, keys) in own_services(state.document(), config) {
-            match StandbyService::after_release(state, service) {
+    pub fn new(state: &State, plan: &NodePlan) -> Self {
+        let (mut found, runs_copy) = (Self::default(), plan.director.globals.copy.is_some());
+        for (service, keys) in own_services(state.document(), &plan.real_server) {
+            match StandbyService::after_release(state, service, runs_copy) {
                 StandbyService::Absent => {}
                 StandbyService::Complete => found.unchanged.extend(keys),
                 StandbyService::KnownConnections => found.has_others = true,
@@ -97,11 +100,12 @@ fn own_services<'a>(
 }
 
 /// Whether a standby forwards nothing for the fleet, and the document leaves `backup_only` to lvsmesh.
-pub(super) fn allows_backup_only(document: &Document) -> bool {
+pub(super) fn allows_backup_only(document: &Document, runs_copy: bool) -> bool {
     let ipvs = &document.fleet.ipvs;
-    ipvs.sync.is_some()
+    let keeps_by_sync = ipvs.sync.is_some()
         && ipvs.connections.are_kept()
-        && ipvs.sysctls.values.get("backup_only") != Some(&0)
+        && ipvs.sysctls.values.get("backup_only") != Some(&0);
+    (runs_copy || keeps_by_sync)
         && !document.has_named_sets()
         && document.vips.iter().all(|vip| !vip.is_routed() && !vip.trial)
 }
@@ -115,7 +119,7 @@ pub(super) fn needs_backup_only(document: &Document, config: &RealServerConfig) 
 #[must_use]
 pub fn lost_persistence_warning(state: &State, document: &Document) -> Option<String> {
     if document.fleet.ipvs.sync.is_none()
-        || allows_backup_only(document)
+        || allows_backup_only(document, false)
         || !has_several_directors(state)
     {
         return None;

@@ -5,6 +5,7 @@ mod checks;
 mod combined;
 mod connection_expiry;
 mod connection_table;
+mod copy_roles;
 mod deployments;
 mod directors_in_pools;
 mod drains;

@@ -28,8 +28,7 @@ impl Ipvs {
     /// Whether another director can take over the open connections of `service`.
     #[must_use]
     pub fn keeps_connections_of(&self, service: &Service) -> bool {
-        let is_hashed = self.connections.are_kept() && service.hashes_alike();
-        !service.source_nat && (self.sync.is_some() || is_hashed)
+        !service.source_nat && (self.sync.is_some() || self.connections.are_kept())
     }
 }
 
@@ -110,8 +109,8 @@ keyword_enum!(
     pub enum Connections as "connection policy" {
         /// Like `Keep`, but only TCP services that are suited to hashing default to `mh`.
         Auto = "auto",
-        /// Connections survive. With [`Ipvs::sync`] they are synchronized. Otherwise this relies on `sloppy_tcp` and a
-        /// scheduler that picks the same real server on every director; the default is then `mh` with `mh-port`.
+        /// Connections survive. With [`Ipvs::sync`] the kernel multicasts them. Otherwise the agents copy them, and the
+        /// default scheduler is `mh` with `mh-port`, which covers what the copy lacks.
         Keep = "keep",
         /// Connections break, unless the scheduler and settings happen to preserve them.
         #[default]

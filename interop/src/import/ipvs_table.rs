@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use lvsmesh_core::kernel_diff::{Destination, Method, ServiceKey, ServiceSpec};
 use lvsmesh_core::model::{
-    Engine, Fleet, Forwarding, Listen, NoQuorum, Persistence, Pool, RealServer, Scheduler,
-    SchedulerFlag, Service,
+    Connections, Engine, Fleet, Forwarding, Listen, NoQuorum, Persistence, Pool, RealServer,
+    Scheduler, SchedulerFlag, Service,
 };
 
 use super::intermediate_model::{Draft, Entry};
@@ -26,7 +26,8 @@ pub(crate) struct ServiceRow {
 pub(crate) fn build_draft(rows: &[ServiceRow], outcomes: &mut Outcomes) -> Draft {
     let entries = rows.iter().filter_map(|row| row_to_entry(row, outcomes)).collect();
     // A director with such a table keeps serving when the others fail.
-    let fleet = Fleet { no_quorum: NoQuorum::Auto, ..Fleet::default() };
+    let mut fleet = Fleet { no_quorum: NoQuorum::Auto, ..Fleet::default() };
+    fleet.ipvs.connections = Connections::Auto;
     Draft { fleet, groups: Vec::new(), entries }
 }
 

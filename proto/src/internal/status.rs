@@ -76,6 +76,18 @@ keyword_enum!(
 );
 
 keyword_enum!(
+    /// How much of the holder's connections a standby has, ordered from best to worst.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum CopyState {
+        Complete = "complete",
+        Copying = "copying",
+        /// It cannot get them, although nothing is wrong.
+        Unavailable = "unavailable",
+        Incomplete = "incomplete",
+    }
+);
+
+keyword_enum!(
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub enum TrackResult {
         Passing = "passing",
@@ -146,6 +158,11 @@ impl RaftRole {
 }
 
 impl v1::NodeStatus {
+    #[must_use]
+    pub fn copy_state(&self) -> Option<CopyState> {
+        CopyState::named(&self.connections.as_ref()?.state)
+    }
+
     #[must_use]
     pub fn raft_role(&self) -> Option<RaftRole> {
         RaftRole::named(&self.raft)

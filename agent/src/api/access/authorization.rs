@@ -73,7 +73,7 @@ pub(crate) struct Rpc {
 
 /// The access rule of every RPC. Requests for unlisted RPCs are denied.
 #[rustfmt::skip]
-pub(crate) const RPCS: [Rpc; 79] = [
+pub(crate) const RPCS: [Rpc; 80] = [
     Rpc { path: "/lvsmesh.v1.Control/Apply",                   access: Role(Editor),        span: Some("api.apply") },
     Rpc { path: "/lvsmesh.v1.Control/ApplyOnTrial",            access: Role(Editor),        span: Some("api.apply_on_trial") },
     Rpc { path: "/lvsmesh.v1.Control/Plan",                    access: Role(Viewer),        span: Some("api.plan") },
@@ -153,6 +153,7 @@ pub(crate) const RPCS: [Rpc; 79] = [
     Rpc { path: "/lvsmesh.internal.v1.Peer/TryChange",         access: DirectorOrLeader,    span: None },
     Rpc { path: "/lvsmesh.v1.Control/RollBackPending",         access: Role(Editor),        span: Some("api.roll_back_pending") },
     Rpc { path: "/lvsmesh.internal.v1.Peer/LastChecks",        access: Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/CopyConnections",   access: Director,            span: None },
 ];
 
 /// Plain HTTP endpoints for Prometheus on the same port.

@@ -7,6 +7,7 @@ use lvsmesh_core::command::{Apply, Command, Outcome, Rejection};
 use lvsmesh_core::document::feature_level::{dropped_key, highest_need, needs};
 use lvsmesh_core::document::{self, Fault, trials};
 use lvsmesh_core::document::{failover_set_faults, failover_set_warnings};
+use lvsmesh_core::kernel_target::copy_roles::missing_copy_warning;
 use lvsmesh_core::kernel_target::{connection_expiry_warnings, implied_sysctls};
 use lvsmesh_core::kernel_target::{lost_persistence_warning, missing_role_warnings};
 use lvsmesh_core::model::{Document, Member};
@@ -358,6 +359,8 @@ fn change_warnings(state: &State, document: &Document) -> Vec<String> {
     warnings.extend(lvsmesh_core::doctor::full_forwarding_warning(state, active));
     warnings.extend(missing_role_warnings(state, document));
     warnings.extend(lost_persistence_warning(state, document));
+    let is_new = |warning: &String| missing_copy_warning(state, declared).as_ref() != Some(warning);
+    warnings.extend(missing_copy_warning(state, document).filter(is_new));
     warnings.extend(lost_standby_warnings(state, document));
     let (all_directors, voting) = all_and_voting_directors(state);
     warnings.extend(failover_set_warnings(document, declared, &all_directors, &voting));

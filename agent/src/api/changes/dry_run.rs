@@ -8,6 +8,7 @@ use lvsmesh_core::change::preview::{ProjectedState, dropped_connections, preview
 use lvsmesh_core::command::Command;
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::kernel_diff::{Counters, NodePlan, Observed, Op, ServiceKey};
+use lvsmesh_core::kernel_target::copy_roles::Obstacle;
 use lvsmesh_core::kernel_target::{Holdings, plan_node_holding};
 use lvsmesh_core::model::{Member, SetName};
 use lvsmesh_core::state::State;
@@ -68,7 +69,16 @@ pub(crate) async fn preview_command(
     let (document, holdings) =
         (state.document().clone(), Tenures::read(&kernel.fleet.lease).holdings());
     // The node keeps its sets, but releases a group that the change takes out of them.
-    let held_sets = Holdings { sets: holdings.sets.clone(), ..Holdings::default() };
+    let mut copy_host = kernel.fleet.connections.host.borrow().clone();
+    // A director without services has not looked for obstacles.
+    copy_host.obstacle.take_if(|it| *it == Obstacle::NotReady);
+    let has_foreign_services = !kernel.fleet.local.status().status.foreign.is_empty();
+    let held_sets = Holdings {
+        sets: holdings.sets.clone(),
+        copy_host,
+        has_foreign_services,
+        ..Holdings::default()
+    };
     let is_director = state.member(id).is_some_and(Member::is_director);
     let input_len = command_len + document_jobs::estimated_state_len(&state);
     let compute_plans = move || {
@@ -93,7 +103,10 @@ pub(crate) async fn preview_command(
     if observed.table.is_none() && plans.iter().any(|plan| !plan.table.is_empty()) {
         withheld.push(chain(&ipvs_missing()));
     }
-    let counters = read_connection_counters(&observed).await.map_err(kernel_error)?;
+    let mut counters = read_connection_counters(&observed).await.map_err(kernel_error)?;
+    // The holder counts those.
+    let copied = kernel.fleet.connections.received_services();
+    counters.retain(|(service, _), _| !copied.contains(service));
 
     let operation = |op: &Op| v1::PlannedOperation {
         what: op.action.to_string(),

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use futures_util::{Stream, StreamExt as _, stream};
 use ipnet::IpNet;
 use lvsmesh_core::command::Place;
+use lvsmesh_core::connection_copy::is_marker_address;
 use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_core::kernel_target::connection_table::ServiceIndex;
 use lvsmesh_core::kernel_target::service_keys_by_name;
@@ -91,7 +92,7 @@ fn send_chunks(
     let started_at = Instant::now();
     let (mut chunk, mut sent_at) = (empty.clone(), started_at);
     let visit = |connection: Connection| {
-        if filter.matches(&connection) {
+        if filter.matches(&connection) && !is_marker_address(connection.virtual_address.ip()) {
             chunk.connections.push(connection_to_proto(connection));
         }
         if chunk.connections.len() == CONNECTIONS_PER_CHUNK || sent_at.elapsed() >= CHUNK_INTERVAL {

@@ -69,8 +69,17 @@ pub(crate) async fn explain_service_weights(
             Some(Ok(_)) | None => read_table(kernel, &context, member).await,
         };
         let has_whole_table = is_on_trial || is_holder(member);
-        let desired =
+        let mut desired =
             kernel_target::desired_service_table(&state, &service, member.id, has_whole_table);
+        // Such a standby has the service only while it gets the copy, which depends on its machine.
+        if !has_whole_table
+            && kernel_target::is_forwarded_to(&state, member)
+            && observed
+                .as_ref()
+                .is_ok_and(|it| it.keys().all(|(key, _)| !desired.contains_key(key)))
+        {
+            desired.clear();
+        }
         DirectorTables { name: member.name.clone(), desired, observed }
     });
     let directors = join_all(directors).await;

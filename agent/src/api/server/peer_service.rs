@@ -22,6 +22,7 @@ use crate::api::members::admission::{
 };
 use crate::api::members::enrolment;
 use crate::api::members::real_server_readiness::ReadinessBatcher;
+use crate::connection_copy;
 use crate::controllers::{
     address_report, failback, hash_scheduler_sync, local_journal_commit, routing_rollback,
     sole_voter_consent,
@@ -167,6 +168,7 @@ implement_service!(
     /// The calls between agents.
     impl Peer for PeerService {
         type WatchSelfStream = ResponseStream<wire::SelfResponse>;
+        type CopyConnectionsStream = ResponseStream<wire::ConnectionReceipt>;
 
         async fn raft(
             &self,
@@ -320,6 +322,23 @@ implement_service!(
                     .take_until(shutdown.clone().cancelled_owned())
                     .take_until(wait_for_access_loss(fleet, &request));
             Ok(reports.map(Ok).boxed())
+        }
+
+        async fn copy_connections(
+            &self,
+            request: Request<Streaming<wire::ConnectionBatch>>,
+        ) -> Result<ResponseStream<wire::ConnectionReceipt>, Status> {
+            let Handles { fleet, shutdown, .. } = &self.handles;
+            let mut request = request;
+            let first = request.get_mut().message().await?.unwrap_or_default();
+            check_sender(&request, first.from)?;
+            let access_loss = wait_for_access_loss(fleet, &request);
+            let (copy, name) = (fleet.connections.clone(), fleet.identity.name.clone());
+            let groups = first.groups.into_iter().collect();
+            let receipts = connection_copy::receive(copy, name, groups, request.into_inner())
+                .take_until(shutdown.clone().cancelled_owned())
+                .take_until(access_loss);
+            Ok(receipts.map(Ok).boxed())
         }
 
         async fn status_reports(

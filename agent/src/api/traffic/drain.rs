@@ -10,6 +10,7 @@ use lvsmesh_core::command::{Command, Drain, Place};
 use lvsmesh_core::document::dh_zero_weight_warning;
 use lvsmesh_core::kernel_target;
 use lvsmesh_core::kernel_target::UndrainOutlook;
+use lvsmesh_core::kernel_target::copy_roles::missing_copy_reason;
 use lvsmesh_core::model::{Member, RealServer, Scheduler, VipIndex};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::Master;
@@ -216,8 +217,7 @@ fn drain_warnings(
     only_service: &str,
     drained: &BTreeSet<SocketAddr>,
 ) -> Vec<String> {
-    let ipvs = &state.document().fleet.ipvs;
-    let relies_on_hashing = ipvs.connections.are_kept() && ipvs.sync.is_none();
+    let missing_copy = missing_copy_reason(state, state.declared_document());
     let mut warnings = Vec::new();
     let views = kernel_target::explain(state);
     for view in views.iter().filter(|view| only_service.is_empty() || view.name == only_service) {
@@ -234,8 +234,10 @@ fn drain_warnings(
         } else if view.scheduler == Scheduler::Dh.name() {
             warnings.push(dh_zero_weight_warning(name));
         }
-        if relies_on_hashing && view.scheduler == Scheduler::Mh.name() {
-            warnings.push(format!("without `fleet.ipvs.sync`, a failover drops the open connections of service {name} to a drained real server"));
+        if let Some(reason) =
+            missing_copy.as_ref().filter(|_| view.scheduler == Scheduler::Mh.name())
+        {
+            warnings.push(format!("a failover drops the open connections of service {name} to a drained real server: {reason}"));
         }
     }
     warnings

@@ -46,6 +46,7 @@ pub(crate) async fn failover(
             from: moved.from,
             to: moved.to,
             epoch: moved.epoch,
+            connections_copied: moved.connections_copied,
             only_leadership: !document.vips.is_empty() && document.groups_in(&set).next().is_none(),
             failover_set: String::new(),
             unmoved_vips: document.held().filter(is_named).map(|vip| vip.name.clone()).collect(),

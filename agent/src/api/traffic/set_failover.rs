@@ -127,24 +127,27 @@ async fn move_from_this_node(
         let target = wait_for_target(fleet, set, request).await?;
         fleet.announce_manual_set_move(set, target.id).await;
         if target.id == fleet.identity.id {
-            return Ok(target.name);
+            return Ok((target.name, false));
         }
         let reason = match request.for_removal {
             true => format!("{from} is being removed by {}", context.author),
             false => format!("requested by {}", context.author),
         };
+        let connections_copied = fleet.hand_over_connections(set, target.id).await;
         match fleet.move_set(set, target.id, reason).await {
-            Ok(()) => Ok(target.name),
+            Ok(()) => Ok((target.name, connections_copied)),
             Err(MoveError::NotHolder) => Err(no_holder_error()),
             Err(error) => Err(CallError::Unfit { name: target.name, reason: error.to_string() }),
         }
     };
-    let to = timeout_at(context.deadline, handover).await.unwrap_or_else(|_| {
-        Err(CallError::SetMoveUnconfirmed { set: set.to_string(), holder: from.clone() })
-    })?;
+    let (to, connections_copied) =
+        timeout_at(context.deadline, handover).await.unwrap_or_else(|_| {
+            Err(CallError::SetMoveUnconfirmed { set: set.to_string(), holder: from.clone() })
+        })?;
     Ok(FailoverResponse {
         from: from.clone(),
         to,
+        connections_copied,
         failover_set: set.as_str().to_owned(),
         ..FailoverResponse::default()
     })

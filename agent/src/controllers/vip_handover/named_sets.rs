@@ -33,6 +33,7 @@ pub(super) async fn hand_over_all(
 async fn hand_over(fleet: &FleetHandle, observer: &Observer, set: &SetName, reason: &str) {
     let mut tenures = fleet.lease.set_tenures.clone();
     while let Some(to) = wait_for_successor(observer, set).await {
+        fleet.hand_over_connections(set, to).await;
         if fleet.move_set(set, to, reason.to_owned()).await != Err(MoveError::InProgress) {
             return;
         }

@@ -102,8 +102,10 @@ async fn services_missing_idle_connections(
     fleet: &FleetHandle,
     ipvs: &mut Ipvs,
 ) -> Result<BTreeSet<ServiceKey>, KernelError> {
-    // Without this sysctl, the takeover has ended all connections.
-    if sysctl::read(&Sysctl("net/ipv4/vs/sloppy_tcp".to_owned()))? != Some(1) {
+    // Without this sysctl, the takeover has ended the connections that were not copied.
+    if !fleet.connections.may_lack_connections()
+        || sysctl::read(&Sysctl("net/ipv4/vs/sloppy_tcp".to_owned()))? != Some(1)
+    {
         return Ok(BTreeSet::new());
     }
     let tcp_timeout = Duration::from_secs(ipvs.timeouts().await?.tcp.into());

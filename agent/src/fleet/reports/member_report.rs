@@ -86,6 +86,7 @@ pub struct MemberReport {
     pub ungated_reason: String,
     pub hashed: Vec<wire::HashedService>,
     pub refused: Vec<String>,
+    pub standby_copies: Vec<wire::StandbyCopy>,
 
     // Health checks and discovery.
     /// How the node's health check results for all pools differ from the replicated ones.

@@ -12,6 +12,14 @@ use crate::lease::format_vips;
 use crate::transport::channels::one_line;
 
 impl FleetHandle {
+    /// Waits briefly until the director `to` has the connections of `set`. Call it right before a planned move.
+    /// Returns whether it has them all.
+    pub(crate) async fn hand_over_connections(&self, set: &SetName, to: NodeId) -> bool {
+        let state = self.applied_state();
+        let groups = state.document().groups_in(set).map(|vip| vip.name.clone()).collect();
+        self.connections.hand_over(to, &groups).await
+    }
+
     /// Hands the named `set` over to the director `to`, and waits until that holds it. `reason` is for the logs.
     ///
     /// # Errors

@@ -72,6 +72,16 @@ impl Peer for RecordingPeerService {
         Err(Status::unimplemented(""))
     }
 
+    type CopyConnectionsStream =
+        futures_util::stream::Empty<Result<wire::ConnectionReceipt, Status>>;
+
+    async fn copy_connections(
+        &self,
+        _: Request<Streaming<wire::ConnectionBatch>>,
+    ) -> Result<Response<Self::CopyConnectionsStream>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn status_reports(
         &self,
         _: Request<wire::StatusReportsRequest>,

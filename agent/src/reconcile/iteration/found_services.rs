@@ -46,6 +46,10 @@ impl<K: Kernel> RoundRunner<K> {
         }
     }
 
+    pub(super) const fn masters(&self) -> &BTreeMap<String, Master> {
+        &self.found.masters
+    }
+
     pub(in crate::reconcile) const fn found_groups(&self) -> &BTreeSet<String> {
         &self.found.groups
     }

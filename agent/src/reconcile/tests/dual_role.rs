@@ -2,6 +2,7 @@
 
 use lvsmesh_core::kernel_target::HANDOVER_TIME;
 use lvsmesh_core::model::{Connections, Pool, RealServer, SchedulerFlag, Service, Vip};
+use lvsmesh_core::vrrp::Master;
 
 use super::*;
 
@@ -75,7 +76,11 @@ async fn successor_builds_a_hashed_service_in_the_holders_order_and_unseen_by_it
 {
     let mut machine = Machine::new(LVS_2);
     machine.fleet = TestFleet::with_document(hashed_document(&[7, 8, 9, 102]));
+    // Only a standby without the copy builds its table when it takes over.
+    machine.kernel.state().refuses_copy_guard = true;
+    machine.runner.set_masters([("web".to_owned(), Master::Router)].into());
     machine.run_round(Tenure::None).await;
+    machine.runner.set_masters([("web".to_owned(), Master::ThisAgent)].into());
     let order = [8, 102, 9].map(|last| (ip(last), 80).into()).to_vec();
     machine.runner.remember_order(&ReorderRequest {
         service: web_service_key(),
@@ -98,6 +103,8 @@ async fn successor_builds_a_hashed_service_in_the_holders_order_and_unseen_by_it
 async fn hashed_service_outlasts_the_tenure_by_the_handover_time_even_if_the_agent_stops() {
     for stops in [false, true] {
         let mut fixture = LoopFixture::start_with_document(LVS_2, hashed_document(&[3, 102]));
+        // With the copy, a running agent keeps the service behind `backup_only`.
+        fixture.kernel.state().refuses_copy_guard = !stops;
         fixture.tenure.send_replace(HOLDING);
         fixture.wait_for_report("it has the service", |it| !it.hashed.is_empty()).await;
         let released_at = Instant::now();

@@ -85,6 +85,7 @@ function nodeSections(fleet, node) {
     ["Version", node.version],
     ["Agent uptime", node.started ? elapsedSince(node.started) : ""],
     ["Revision", `${node.revision}, ${node.converged ? "in effect" : "not fully in effect"}`],
+    ["Holder's connections", [node.connections?.state, node.connections?.reason].filter(Boolean).join(": ")],
     ["Web UI", node.name === fleet.node ? "" : webUiLink(node.web_ui, node.web_ui)],
   );
   const others = [trackedSection(fleet, node), impactSection(fleet, node), warningSection(fleet, node)];

@@ -120,8 +120,6 @@ fn diff_daemons(
     owned: &Owned,
     source: &str,
 ) {
-    let is_owned =
-        |daemon: &SyncDaemon| owned.daemons.iter().any(|recorded| recorded.matches_running(daemon));
     let mut foreign = None;
     let mut satisfied_roles = BTreeSet::new();
     for daemon in running {
@@ -133,7 +131,7 @@ fn diff_daemons(
         });
         if matches_desired {
             satisfied_roles.insert(daemon.role);
-        } else if is_owned(daemon) {
+        } else if owned.includes_daemon(daemon) {
             out.record_daemons.extend(
                 owned.daemons.iter().filter(|recorded| recorded.matches_running(daemon)).cloned(),
             );
@@ -153,7 +151,9 @@ fn diff_daemons(
             out.record_daemons.insert(desired.clone());
             out.settled_daemons.insert(desired.clone());
         }
-        if let Some(foreign) = foreign {
+        if foreign.is_some() && desired.is_for_copy() {
+            // The next plan leaves the copy out, and the status says why.
+        } else if let Some(foreign) = foreign {
             out.withheld.push(format!(
                 "cannot start the sync daemon ({desired}): one that lvsmesh did not start is running ({foreign}); stop it with `ipvsadm --stop-daemon {}`",
                 foreign.role

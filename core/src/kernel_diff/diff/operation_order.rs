@@ -9,6 +9,8 @@
 //!    packets loop.
 //! 3. Stop the sync daemon of the old role, then start the new daemon, so that the two never overlap. This follows the
 //!    table, because the kernel refuses to start a daemon while a service has real servers of another address family.
+//!    It also refuses such a server while a daemon runs, so before one is added, services are removed and daemons stop.
+//!    `backup_only` is turned off only here, when the table is fit to forward.
 //! 4. Add addresses, then remove addresses.
 //! 5. Remove return routes and tunnel endpoints, and restore sysctls that no VIP needs any more.
 //!
@@ -25,6 +27,7 @@ use super::nft_table::NftTableDiff;
 use crate::kernel_diff::action::{Action, GlobalsAction, HostAction, Op, PathAction, TableAction};
 use crate::kernel_diff::addresses_and_sysctls::{LOOPBACK, is_arp_sysctl};
 use crate::kernel_diff::conntrack::ConntrackAction;
+use crate::kernel_diff::ipvs_settings::BACKUP_ONLY;
 use crate::kernel_diff::ipvs_table::{Destination, ServiceKey};
 use crate::kernel_diff::observed_kernel_state::Owned;
 use crate::kernel_diff::router_advertisements::{IPV6_FORWARDING_SYSCTL, is_accept_ra};
@@ -59,16 +62,26 @@ pub(crate) fn assemble(
     paths: PathDiff,
     marks: NftTableDiff,
 ) -> Plan {
+    let (activations, raises): (Vec<Op>, Vec<Op>) =
+        host.raises.into_iter().partition(|op| turns_off_backup_only(&op.action));
+    let (mut early, mut late) = (Vec::new(), table.removals);
+    let must_stop_first = !globals.stops.is_empty()
+        && table.services.iter().chain(&table.additions).any(|op| mixes_families(&op.action));
+    late.extend(globals.stops);
+    if must_stop_first {
+        std::mem::swap(&mut early, &mut late);
+    }
     let stages = [
-        host.raises,
+        raises,
         paths.prepare,
         globals.timeouts,
+        early,
         table.services,
         table.additions,
         marks.ops,
         table.reductions,
-        table.removals,
-        globals.stops,
+        late,
+        activations,
         globals.starts,
         host.additions,
         host.removals,
@@ -103,6 +116,17 @@ pub(crate) fn assemble(
         warnings: Vec::new(),
         foreign: table.foreign,
     }
+}
+
+fn turns_off_backup_only(action: &Action) -> bool {
+    matches!(action, Action::Host(HostAction::SetSysctl { name, value: 0 }) if name.0 == BACKUP_ONLY)
+}
+
+const fn mixes_families(action: &Action) -> bool {
+    matches!(
+        action,
+        Action::Table(TableAction::AddDestination(service, server, _)) if service.is_ipv6() != server.is_ipv6()
+    )
 }
 
 /// Splits operations into batches in which no operation [`blocks`] another. The operations of a batch can be pipelined,

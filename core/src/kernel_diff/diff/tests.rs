@@ -298,7 +298,7 @@ fn arb_director_settings() -> impl Strategy<Value = DirectorSettings> {
             .map(|(name, min)| (name, Want::AtLeast(min)));
         let sloppy = sloppy.map(|value| (Sysctl(SLOPPY_TCP.into()), Want::Exactly(value)));
         DirectorSettings {
-            globals: WantedGlobals { timeouts, daemon, both_roles: false },
+            globals: WantedGlobals { timeouts, daemon, ..WantedGlobals::default() },
             sysctls: sloppy.into_iter().chain(arp_settings).collect(),
             marks,
             conntrack: ConntrackRules::default(),

@@ -31,6 +31,7 @@ fn rules_are_sorted_and_have_known_names_and_values_in_range() {
         let is_valid = match rule.value {
             Value::Fixed(value) => (setting.least..=setting.most).contains(&value),
             Value::OneBelow(other) => setting_named(other).is_some(),
+            Value::Unchanged => true,
         };
         assert!(is_valid, "{rule:?}");
     }

@@ -1,6 +1,7 @@
 //! What directors do so that connections survive a failover.
 
 use super::*;
+use crate::kernel_target::copy_roles::{CopyHost, Obstacle};
 
 fn hashed_document() -> Document {
     let mut document = reference_document();
@@ -18,6 +19,12 @@ fn synced_document() -> Document {
     let mut document = with_sync(reference_document());
     document.fleet.ipvs.connections = Connections::Auto;
     document
+}
+
+/// Returns the holdings of a standby that cannot take part in the copy.
+fn without_copy() -> Holdings {
+    let copy_host = CopyHost { obstacle: Some(Obstacle::OtherSyncDaemon), ..CopyHost::default() };
+    Holdings { copy_host, ..Holdings::default() }
 }
 
 fn sysctl(plan: &NodePlan, name: &str) -> Option<Want> {
@@ -70,7 +77,7 @@ fn reused_ports_are_rescheduled_if_only_the_hash_keeps_connections() {
     let mode = |change: fn(&mut Document)| {
         let mut document = hashed_document();
         change(&mut document);
-        sysctl(&plan(document, LVS_1, &Holdings::default()), "conn_reuse_mode")
+        sysctl(&plan(document, LVS_1, &without_copy()), "conn_reuse_mode")
     };
     assert_eq!(mode(|_| {}), Some(Want::Exactly(3)));
     assert_eq!(mode(|it| *it = with_sync(it.clone())), None);
@@ -97,15 +104,17 @@ fn quiet_connections_are_synchronized_by_time_unless_the_document_decides() {
 #[test]
 fn real_server_forwards_late_packets_after_its_tenure() {
     assert_eq!(weights(&plan(hashed_document(), LVS_2, &just_released())), [3, 3]);
-    assert!(plan(hashed_document(), LVS_2, &Holdings::default()).table.is_empty());
+    assert!(plan(hashed_document(), LVS_2, &without_copy()).table.is_empty());
 
     let synced = plan(synced_document(), LVS_2, &just_released());
     assert_eq!(weights(&synced), [0, 3], "new connections stay on the machine");
     assert_eq!(synced.director.globals.daemon.unwrap().role, SyncRole::Master);
 
-    let mut unkept = synced_document();
-    unkept.fleet.ipvs.sync = None;
-    assert!(plan(unkept, LVS_2, &just_released()).table.is_empty());
+    let mut copied = synced_document();
+    copied.fleet.ipvs.sync = None;
+    assert_eq!(weights(&plan(copied.clone(), LVS_2, &just_released())), [0, 3]);
+    let unkept = Holdings { copy_host: without_copy().copy_host, ..just_released() };
+    assert!(plan(copied, LVS_2, &unkept).table.is_empty());
     let mut dropped = hashed_document();
     dropped.fleet.ipvs.connections = Connections::Drop;
     assert!(plan(dropped, LVS_2, &just_released()).table.is_empty());

@@ -3,7 +3,7 @@
 mod config;
 pub(crate) mod conns;
 mod list;
-mod merge_director_tables;
+pub(crate) mod merge_director_tables;
 mod node_selection;
 mod save_restore;
 mod zero;

@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use lvsmesh_core::failover::connection_loss::{MoveRisks, TcpConnection};
-use lvsmesh_core::model::SetName;
+use lvsmesh_core::failover::connection_loss::{Entry, EntryKind, MoveRisks};
+use lvsmesh_core::model::{Protocol, SetName};
 use lvsmesh_proto::v1;
 use tokio::time::timeout;
 
@@ -19,11 +19,13 @@ const BUDGET: Duration = Duration::from_secs(3);
 
 /// Returns the warnings about a move of `sets` from `holder` to each of `successors`. A former holder keeps its
 /// entries, so this also works after the move. There are none if the document or a table is not available.
+/// `is_copied` tells that the successors have a complete copy of the connections.
 pub(super) async fn warnings(
     client: &Client,
     sets: &BTreeSet<SetName>,
     holder: &str,
     successors: &[&str],
+    is_copied: bool,
 ) -> Vec<String> {
     if sets.is_empty() || successors.is_empty() {
         return Vec::new();
@@ -33,7 +35,8 @@ pub(super) async fn warnings(
         return Vec::new();
     };
     let status = client.fetch_status().await.unwrap_or_default();
-    let risks = MoveRisks::new(&document, sets, |service| draining_servers(&status, service));
+    let risks =
+        MoveRisks::new(&document, sets, is_copied, |service| draining_servers(&status, service));
     if risks.is_empty() {
         return Vec::new();
     }
@@ -52,8 +55,12 @@ pub(super) async fn warnings(
     if own.incomplete || others.iter().any(|it| it.incomplete) {
         return too_large();
     }
-    let established = own.connections.iter().filter(|it| it.state == "ESTABLISHED");
-    let open: Vec<TcpConnection> = established.filter_map(decode).collect();
+    // A template is assured once one of its connections has been established, which a probe's never is.
+    let open = own
+        .connections
+        .iter()
+        .filter(|it| ["ESTABLISHED", "UDP", "ASSURED"].contains(&it.state.as_str()));
+    let open: Vec<Entry> = open.filter_map(decode).collect();
     let losses = |other: &v1::ListIpvsConnectionsResponse| {
         risks.losses(&open, &other.node, &other.connections.iter().filter_map(decode).collect())
     };
@@ -67,11 +74,19 @@ fn draining_servers(status: &v1::StatusResponse, service: &str) -> BTreeSet<IpAd
     draining.filter_map(|it| Some(it.address.parse::<SocketAddr>().ok()?.ip())).collect()
 }
 
-fn decode(entry: &v1::IpvsConnection) -> Option<TcpConnection> {
+fn decode(entry: &v1::IpvsConnection) -> Option<Entry> {
     let socket = |address: &str, port: u32| {
         Some(SocketAddr::new(address.parse().ok()?, port.try_into().ok()?))
     };
-    (entry.protocol == "TCP").then_some(TcpConnection {
+    let protocol = Protocol::named(&entry.protocol.to_ascii_lowercase());
+    let kind = match (entry.client_port, protocol) {
+        (0, _) => EntryKind::Template,
+        (_, Some(Protocol::Udp)) => EntryKind::UdpFlow,
+        _ => EntryKind::Connection,
+    };
+    Some(Entry {
+        kind,
+        protocol,
         client: socket(&entry.client_address, entry.client_port)?,
         virtual_address: socket(&entry.virtual_address, entry.virtual_port)?,
         real_server: entry.destination_address.parse().ok()?,

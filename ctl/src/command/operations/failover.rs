@@ -55,8 +55,14 @@ impl Failover {
         let response = result?;
         let v1::FailoverResponse { from, to, failover_set, .. } = &response;
         let moved = (!from.is_empty() && from != to).then(|| SetName::new(failover_set));
-        let warnings =
-            connection_loss::warnings(&client, &moved.into_iter().collect(), from, &[to]).await;
+        let warnings = connection_loss::warnings(
+            &client,
+            &moved.into_iter().collect(),
+            from,
+            &[to],
+            response.connections_copied,
+        )
+        .await;
         let text = format_output(options.format(), &response, || render_result(&response))?;
         Ok(Outcome::success(text).with_warnings(&warnings))
     }

@@ -2,7 +2,7 @@
 
 use lvsmesh_core::membership::suffices_for_strict;
 use lvsmesh_core::model::SetName;
-use lvsmesh_proto::internal::status::RaftRole;
+use lvsmesh_proto::internal::status::{CopyState, RaftRole};
 use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::control_client::ControlClient;
 use serde::Serialize;
@@ -129,9 +129,20 @@ async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<O
         let sets = held.map(|vip| SetName::new(&vip.failover_set)).collect();
         let is_successor =
             |it: &&v1::NodeStatus| it.reachable && !it.state.is_empty() && it.name != name;
-        let standbys = status.nodes.iter().filter(is_successor);
-        let standbys: Vec<&str> = standbys.map(|it| it.name.as_str()).collect();
-        warnings.extend(connection_loss::warnings(client, &sets, name, &standbys).await);
+        let has_everything = |node: &v1::NodeStatus| {
+            node.copy_state() == Some(CopyState::Complete)
+                && node.connections.as_ref().is_some_and(|it| it.reason.is_empty())
+        };
+        for is_copied in [false, true] {
+            let standbys = status
+                .nodes
+                .iter()
+                .filter(is_successor)
+                .filter(|it| has_everything(it) == is_copied);
+            let standbys: Vec<&str> = standbys.map(|it| it.name.as_str()).collect();
+            warnings
+                .extend(connection_loss::warnings(client, &sets, name, &standbys, is_copied).await);
+        }
     }
     let outcome = Outcome::success(text).with_warnings(&warnings);
     Ok(outcome.with_exit_code_if(!reason.is_empty(), Exit::Degraded))

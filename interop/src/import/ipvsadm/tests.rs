@@ -32,11 +32,13 @@ fn sample_settings() -> ImportSettings {
 }
 
 #[test]
-fn imported_rules_are_exported_unchanged() {
+fn imported_rules_are_exported_unchanged_except_for_the_fallback_of_mh() {
     let imported = import("rules", RULES, &sample_settings());
     assert!(!imported.report.has_loss(), "{}", imported.report.text());
     assert_eq!(faults(&imported.document), []);
-    assert_eq!(ipvsadm::export(&imported.document).text, RULES);
+    // A fleet that keeps its connections always gives `mh` this flag.
+    let expected = RULES.replace("-b mh-port", "-b mh-fallback,mh-port");
+    assert_eq!(ipvsadm::export(&imported.document).text, expected);
 }
 
 #[test]

@@ -311,6 +311,7 @@ pub(super) fn build_fleet_settings(
     outcomes: &mut Outcomes,
 ) -> Fleet {
     let mut fleet = Fleet::default();
+    fleet.ipvs.connections = model::Connections::Auto;
     let mut timeouts = directors.iter().filter_map(|director| director.ipvs_timeouts);
     if let Some(first) = timeouts.next() {
         let limit = &limits::IPVS_TIMEOUT;

@@ -77,6 +77,7 @@ impl From<SelfResponse> for MemberReport {
             exclusive_items: response.exclusive_items,
             notify_failure: response.notify_failure,
             notify_targets: response.notify_targets,
+            standby_copies: response.standby_copies,
             ..report
         }
     }

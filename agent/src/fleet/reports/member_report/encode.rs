@@ -73,6 +73,7 @@ impl From<MemberReport> for SelfResponse {
             exclusive_items: report.exclusive_items,
             notify_failure: report.notify_failure,
             notify_targets: report.notify_targets,
+            standby_copies: report.standby_copies,
             discovery_digests: report.discovery_digests.into_iter().collect(),
             ..response
         }

@@ -20,7 +20,11 @@ fn running_daemon(role: SyncRole) -> SyncDaemon {
 }
 
 fn desired_globals(timeouts: &[(Timeout, u32)], daemon: Option<SyncDaemon>) -> WantedGlobals {
-    WantedGlobals { timeouts: timeouts.iter().copied().collect(), daemon, both_roles: false }
+    WantedGlobals {
+        timeouts: timeouts.iter().copied().collect(),
+        daemon,
+        ..WantedGlobals::default()
+    }
 }
 
 fn actions(diff: &GlobalsDiff) -> Vec<GlobalsAction> {

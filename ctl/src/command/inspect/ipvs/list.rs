@@ -13,7 +13,8 @@ use lvsmesh_interop::ipvsadm::listing::{self as render, View};
 const MERGE_HELP: &str = "\
 With --all, the tables of all directors are merged. Each service and real server is listed once, with \
 the settings of the first director by name (differences are reported on stderr) and the sum of all \
-connections, counters and rates. JSON and YAML output also has each director's own table in `nodes`.";
+connections, counters and rates. A standby's copies of connections do not count. JSON and YAML output also has \
+each director's own table in `nodes`.";
 
 /// Print the IPVS table as `ipvsadm -Ln` does.
 #[derive(Debug, clap::Args)]

@@ -4,7 +4,7 @@
 //! are reported. Counters, rates and connections are summed, because a connection is active on only one director. With
 //! connection sync, the copies on other directors are inactive and their counters do not change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_proto::v1::{IpvsDestination, IpvsService, IpvsStatistics, ListIpvsResponse};
 
@@ -24,21 +24,33 @@ pub(super) fn merge_tables(tables: &[ListIpvsResponse]) -> (ListIpvsResponse, Ve
         }
         merged.connection_table_size =
             merged.connection_table_size.saturating_add(table.connection_table_size);
-        for service in &table.services {
-            match positions.get(&service_key(service)).copied() {
+        for (listed, service) in table.services.iter().zip(services_without_copies(table)) {
+            match positions.get(&service_key(listed)).copied() {
                 None => {
-                    positions.insert(service_key(service), merged.services.len());
-                    merged.services.push(service.clone());
+                    positions.insert(service_key(listed), merged.services.len());
+                    merged.services.push(service);
                     source_nodes.push(&table.node);
                 }
                 Some(index) => {
                     let nodes = (source_nodes[index], table.node.as_str());
-                    merge_service(&mut merged.services[index], service, nodes, &mut differences);
+                    merge_service(&mut merged.services[index], &service, nodes, &mut differences);
                 }
             }
         }
     }
     (merged, differences)
+}
+
+/// Returns the table's services, without the connections that are copies of the holder's.
+pub(crate) fn services_without_copies(table: &ListIpvsResponse) -> Vec<IpvsService> {
+    let copied: BTreeSet<&String> = table.copied_services.iter().collect();
+    let mut services = table.services.clone();
+    for service in services.iter_mut().filter(|it| copied.contains(&format_service(it))) {
+        for destination in &mut service.destinations {
+            (destination.active, destination.inactive, destination.persistent) = (0, 0, 0);
+        }
+    }
+    services
 }
 
 fn service_key(service: &IpvsService) -> (u32, &str, u32, u32, bool) {

@@ -11,6 +11,7 @@ use lvsmesh_proto::v1::control_client::ControlClient;
 use super::{own_node, version};
 use crate::client::Client;
 use crate::command::changes::get::fetch_revision;
+use crate::command::inspect::ipvs::merge_director_tables::services_without_copies;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 
@@ -56,7 +57,11 @@ impl<'a> Sampler<'a> {
         let ipvs = match document.services.as_slice() {
             [] => None,
             // A failure is ignored, because the states are valid without the counters.
-            _ => client.fetch_ipvs_table(node.name.clone()).await.ok().map(|it| it.services),
+            _ => client
+                .fetch_ipvs_table(node.name.clone())
+                .await
+                .ok()
+                .map(|it| services_without_copies(&it)),
         };
         self.client = Some(client);
         let sample = Sample { node, document, status: &status, ipvs: ipvs.as_deref() };

@@ -175,7 +175,7 @@ impl Remaining {
         let idle = (!self.services_missing_idle.is_empty()).then(|| {
             format!(
                 "idle connections of {} are not counted: the VIPs moved less than one TCP timeout ago, and without \
-                 `fleet.ipvs.sync` the holder learns of a connection only from its next packet",
+                 a copy of them the holder learns of a connection only from its next packet",
                 abridge(self.services_missing_idle.iter().map(|it| format!("service {it}")), ", ")
             )
         });
