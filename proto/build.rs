@@ -39,7 +39,8 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
         "Event.node Event.from Event.pool Event.real_server Event.service Event.reason Event.author Event.message \
         Event.target FailoverResponse.failover_set Revision.from NodeStatus.sign_of_life \
         NodeStatus.unready NodeStatus.web_ui VipStatus.verdict \
-        Event.failover_set VipStatus.failover_set",
+        Event.failover_set VipStatus.failover_set Operator.pools WhoAmIResponse.pools DrainStatus.pool \
+        OverrideStatus.pool",
     ),
     (
         r#"skip_serializing_if = "Option::is_none""#,
@@ -51,12 +52,13 @@ const FIELD_ATTRIBUTES: [(&str, &str); 6] = [
         r#"skip_serializing_if = "Vec::is_empty""#,
         "FailoverResponse.unmoved_vips GetUpgradeResponse.warnings RemoveNodeResponse.still_announced \
         VipStatus.unserved_addresses ApplyResponse.draining ApplyResponse.cut PlanResponse.draining \
-        VipStatus.reasons PlannedNode.held_sets PoolStatus.servers ExamineResponse.notes NodeStatus.found",
+        VipStatus.reasons PlannedNode.held_sets PoolStatus.servers ExamineResponse.notes NodeStatus.found \
+        PlanResponse.pool_switches",
     ),
     (
         r#"skip_serializing_if = "std::ops::Not::not""#,
         "NodeStatus.may_declare_down NodeStatus.has_notify_scripts Event.uncommitted ExplainResponse.source_nat \
-        DrainStatus.closed ListIpvsConnectionsResponse.incomplete",
+        DrainStatus.closed ListIpvsConnectionsResponse.incomplete NodeStatus.ephemeral Token.ephemeral",
     ),
     (
         r#"serialize_with = "crate::or_default""#,

@@ -7,6 +7,7 @@
 mod auto_join;
 mod error;
 mod first_start;
+mod forgotten;
 mod older_members;
 mod optional_listener;
 mod preflight;
@@ -28,7 +29,7 @@ use std::time::Duration;
 use lvsmesh_core::kernel_target::HANDOVER_TIME;
 use lvsmesh_core::model::{Member, Role};
 use lvsmesh_kernel::Linux;
-use lvsmesh_kernel::clock::unix_ms;
+use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use sd_notify::NotifyState;
 use tokio::signal::unix::Signal;
 use tokio::sync::{Mutex, watch};
@@ -143,7 +144,15 @@ pub async fn run(
     };
     agent.spawn_systemd_request_handler(&config, reloader, hangups);
     notify_systemd(&[NotifyState::Ready]);
-    agent.run_until(stop_signals.recv()).await
+    let Some(rejoin) = agent.run_until(stop_signals.recv()).await? else { return Ok(()) };
+    tokio::select! {
+        _ = stop_signals.recv() => Ok(()),
+        () = feed_watchdog(|| raw_now().0, CancellationToken::new()) => Ok(()),
+        joined = rejoin.run(&config) => {
+            joined?;
+            Err(system_error("restart the agent")(forgotten::restart()))
+        }
+    }
 }
 
 /// The agent's running threads and tasks.
@@ -382,31 +391,35 @@ impl Agent {
         });
     }
 
-    /// Waits for `stop_signal` or for a component to fail, then stops everything in reverse order.
+    /// Waits for `stop_signal` or for a component to fail, then stops everything in reverse order. An
+    /// ephemeral node also stops when it was removed, and then returns what it needs to join again.
     async fn run_until(
         mut self,
         stop_signal: impl Future<Output = &'static str>,
-    ) -> Result<(), AppError> {
-        let fleet = &self.handover.fleet;
+    ) -> Result<Option<forgotten::Rejoin>, AppError> {
+        let (fleet, config) = (&self.handover.fleet, self.config.borrow().clone());
         let migration = older_members::raise_or_leave(&fleet.raft, &fleet.channels);
         // Each thread owns the only sender of its channel.
         let outcome = tokio::select! {
             biased;
             signal = stop_signal => {
                 tracing::info!(signal, "stopping");
-                Ok(())
+                Ok(None)
             }
+            rejoin = forgotten::wait_for_removal(fleet, &config) => Ok(Some(rejoin)),
             () = wait_for_sender_drop(fleet.lease.tenure.clone()) => Err(AppError::Ended { part: "the lease thread" }),
             () = wait_for_sender_drop(fleet.raft.state.clone()) => Err(AppError::Ended { part: "the raft thread" }),
             ended = self.tasks.join_next() => Err(task_exit_error(ended)),
             Err(error) = migration => Err(error),
         };
-        notify_systemd(&[NotifyState::Stopping]);
+        if !matches!(outcome, Ok(Some(_))) {
+            notify_systemd(&[NotifyState::Stopping]);
+        }
         let raft_result = self.stop().await;
         // Prefer the Raft thread's own error, which is more specific than `Ended`.
         match outcome {
             Err(AppError::Ended { .. }) => raft_result.and(outcome),
-            outcome => outcome.and(raft_result),
+            outcome => outcome.and_then(|rejoin| raft_result.map(|()| rejoin)),
         }
     }
 

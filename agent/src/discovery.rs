@@ -22,11 +22,13 @@ pub(crate) mod removals;
 mod source;
 #[cfg(test)]
 mod tests;
+mod vip_tests;
 pub(crate) mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Discovered, SourceStatus};
@@ -40,6 +42,7 @@ use lvsmesh_core::model::text::shorten_message;
 use lvsmesh_core::model::{Discovery, Guard, PoolSource, RealServer};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
+use lvsmesh_kernel::vip_probe::ProbeChannels;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
@@ -65,6 +68,7 @@ use nacos::Nacos;
 use push_source::Push;
 use real_server_connections::{ConnectionTracker, IpvsTracker};
 use source::Source;
+use vip_tests::VipTester;
 
 /// Delay after a failed proposal. The source is then queried again, because its result may have changed.
 const PROPOSAL_RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -83,6 +87,8 @@ struct SourceContext<U> {
     passing: PassingServers,
     checks: OnDemandChecks,
     connection_tracker: U,
+    /// Sockets for the tests of new real servers at the VIP. `None` leaves those out.
+    vip_sockets: Option<Arc<ProbeChannels>>,
 }
 
 /// Runs the pools' discovery sources while this node is the leader or a holder, until `shutdown` is cancelled. `checks`
@@ -103,6 +109,7 @@ pub(crate) async fn run(
         passing: fleet.serving.passing.clone(),
         checks,
         connection_tracker: IpvsTracker::new(fleet.clone()),
+        vip_sockets: Some(Arc::default()),
     };
     let (fleet, context) = (&fleet, &context);
     let discover = |serving: ServedState, state: watch::Receiver<Applied>| async move {
@@ -164,6 +171,7 @@ async fn supervise_sources<P: Proposer, U: ConnectionTracker>(
                 source: config.0.clone(),
                 safeguards,
                 bridges,
+                vip_tester: VipTester::new(context.vip_sockets.clone()),
                 in_maintenance: BTreeSet::new(),
                 proposer,
                 state,
@@ -220,6 +228,7 @@ struct PoolSyncer<P, U> {
     source: Discovery,
     safeguards: Safeguards,
     bridges: Bridges,
+    vip_tester: VipTester,
     /// The servers that were in maintenance mode when the source last responded.
     in_maintenance: BTreeSet<SocketAddr>,
     proposer: P,
@@ -350,10 +359,12 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
         let listed = outcome.discovered.real_servers.iter().map(RealServer::socket_addr);
         let listed = listed.filter(|it| !outcome.discovered.unlisted.contains(it));
         outcome.discovered.unhealthy.extend(listed.filter(|it| unhealthy.contains(it)));
+        outcome.discovered.awaiting_vip = self.vip_tester.test(&state, &outcome.discovered).await;
         let flapping = outcome.restless.iter().map(|address| {
             format!("{address} is flapping, and gets new connections once it is stable")
         });
-        let again = withheld.as_ref().map(|_| now.after(MIN_PROPOSAL_INTERVAL)).or(outcome.again);
+        let is_waiting = withheld.is_some() || !outcome.discovered.awaiting_vip.is_empty();
+        let again = is_waiting.then(|| now.after(MIN_PROPOSAL_INTERVAL)).or(outcome.again);
         let mut warnings: Warnings =
             withheld.into_iter().chain(self.safeguards.replacement_warning()).collect();
         warnings.append(source_warnings.clone());

@@ -18,6 +18,7 @@ pub mod machine_config;
 mod own_address;
 pub mod recover;
 pub(crate) mod rejoin;
+pub(crate) mod rejoin_token;
 pub mod tracked_processes;
 
 pub use config_edits::{ConfigEdit, SharedOptions};

@@ -96,6 +96,7 @@ fn fleet_status_at(
             && responses.get(&member.id).is_none_or(Result::is_err)
             && sign_of_life(member.id).is_none(),
         declared_down: state.down_directors().contains(&member.id),
+        ephemeral: member.is_ephemeral,
         stop_outage: Some(
             expired_certificates::restart_obstacle(state, raft, responses, member.id)
                 .or_else(|| impact.outage_reason(member.id, Loss::Stop))
@@ -107,6 +108,10 @@ fn fleet_status_at(
         failure_outage: impact.outage_reason(member.id, Loss::Crash).unwrap_or_default(),
         ..member_status(member, raft, responses.get(&member.id))
     };
+    let departed = state.departed_nodes(&raft.voters);
+    let is_shown = |member: &&Member| {
+        !departed.contains(&member.id) || responses.get(&member.id).is_some_and(Result::is_ok)
+    };
     let has_holder = successful_responses(responses).any(|(_, it)| it.holds_any_set());
     let adaptive_policy = state.reported_adaptive_policy().map(|it| it.name().to_owned());
     let mut status = v1::StatusResponse {
@@ -116,7 +121,7 @@ fn fleet_status_at(
         revision: state.revision(),
         vips: vip_groups::statuses(state, &reports, &facts),
         services: services.iter().map(to_service_status).collect(),
-        nodes: state.members().map(to_node_status).collect(),
+        nodes: state.members().filter(is_shown).map(to_node_status).collect(),
         warnings: Vec::new(),
         concerns: Vec::new(),
         answered_by: answered_by.to_owned(),
@@ -255,12 +260,14 @@ fn drain_status((place, drain): (&Place, &Drain)) -> v1::DrainStatus {
     let Drain { author, unix_ms, message, for_reboot, closed } = drain.clone();
     let service = place.service.clone().unwrap_or_default();
     let what = place.real_server();
-    v1::DrainStatus { what, service, author, unix_ms, message, for_reboot, closed }
+    let pool = place.pool.clone().unwrap_or_default();
+    v1::DrainStatus { what, service, pool, author, unix_ms, message, for_reboot, closed }
 }
 
 fn override_status((place, override_entry): (&Place, &Override)) -> v1::OverrideStatus {
     v1::OverrideStatus {
         what: place.to_string(),
+        pool: place.pool.clone().unwrap_or_default(),
         verdict: match override_entry.verdict {
             Verdict::Weight(weight) => format!("weight {weight}"),
             Verdict::Up => "up".to_owned(),

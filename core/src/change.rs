@@ -3,5 +3,7 @@
 pub mod auto_rollback;
 pub mod drain_request;
 pub mod outdated_file;
+pub mod pool_switch;
 pub mod preview;
+pub mod shared_objects;
 pub mod trace;

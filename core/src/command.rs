@@ -51,6 +51,12 @@ pub enum Command {
         /// entries of cluster version 2.
         vacates: bool,
     },
+    /// Remove real servers that have disappeared, with their drains and overrides. Ignores directors and unknown IDs.
+    Forget {
+        nodes: Vec<NodeId>,
+        /// The name of the joining machine that has their address, if that is the cause.
+        successor: Option<NodeName>,
+    },
     /// Admit a machine that presented a join token.
     Enrol(Enrol),
     /// Store a join token.
@@ -79,9 +85,11 @@ pub enum Command {
     /// Drain or undrain real servers.
     Drain {
         places: Vec<Place>,
-        /// `None` undrains. A reboot drain does not replace an existing drain.
+        /// `None` ends every author's drain. A reboot drain is not added beside an existing drain.
         drain: Option<Drain>,
     },
+    /// End one author's drains of these places, and those for a reboot. Other authors' drains stay.
+    Undrain { places: Vec<Place>, author: String },
     /// End the drains that a machine set for its reboot, because it is up again.
     Rebooted {
         /// The addresses to undrain, which must equal those of the drain command.
@@ -294,6 +302,17 @@ pub struct Discovered {
     /// Stored snapshots may lack this field, so replicas may differ in it. Only proposals may depend on it, and never
     /// the outcome of an entry.
     pub inherited: BTreeSet<SocketAddr>,
+    /// The new real servers that have not accepted a connection at the VIP yet, although serving ones do.
+    pub awaiting_vip: BTreeSet<SocketAddr>,
+}
+
+impl Discovered {
+    /// Returns the real servers that the source lists, without those that only drain.
+    #[must_use]
+    pub fn listed(&self) -> BTreeSet<SocketAddr> {
+        let all = self.real_servers.iter().map(RealServer::socket_addr);
+        all.filter(|address| !self.unlisted.contains(address)).collect()
+    }
 }
 
 /// Whether a discovery result is up to date.

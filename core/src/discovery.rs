@@ -96,6 +96,7 @@ pub fn merge_discovery_result(
         unhealthy: BTreeSet::new(),
         unlisted: BTreeSet::new(),
         inherited: BTreeSet::new(),
+        awaiting_vip: BTreeSet::new(),
     }
 }
 
@@ -117,6 +118,7 @@ mod tests {
             unhealthy: [].into(),
             unlisted: [].into(),
             inherited: [].into(),
+            awaiting_vip: BTreeSet::new(),
         };
         let empty = "the discovery source returned no real servers";
         let stale = |reason: &str| SourceStatus::Stale(reason.into());
@@ -140,6 +142,7 @@ mod tests {
                 unhealthy: [].into(),
                 unlisted: [].into(),
                 inherited: [].into(),
+                awaiting_vip: BTreeSet::new(),
             };
             assert_eq!(merge_discovery_result("web", result, last), expected, "{reason}");
         }

@@ -147,14 +147,24 @@ keyword_enum!(
         HolderMissing = "holder-missing",
         /// That director sees one of them again.
         HolderMissingEnded = "holder-missing-ended",
+        /// A pool's discovery source has added or removed real servers.
+        ServersChanged = "servers-changed",
+        /// An ephemeral node has disappeared, and is no longer a member.
+        NodeForgotten = "node-forgotten",
     }
 );
 
 impl Kind {
-    /// Whether the kind is about a suspect real server. No notification is sent for such an event.
+    /// Whether notifications are sent for this kind. Suspects and routine scaling need nobody's attention.
     #[must_use]
-    pub const fn is_about_suspect(self) -> bool {
-        matches!(self, Self::RealServerSuspect | Self::RealServerCleared)
+    pub const fn is_notified(self) -> bool {
+        !matches!(
+            self,
+            Self::RealServerSuspect
+                | Self::RealServerCleared
+                | Self::ServersChanged
+                | Self::NodeForgotten
+        )
     }
 }
 
@@ -196,6 +206,7 @@ impl Event {
         let reason_suffix = if reason.is_empty() { String::new() } else { format!(": {reason}") };
         let service_suffix =
             if service.is_empty() { String::new() } else { format!(" of service {service}") };
+        let pool_suffix = if pool.is_empty() { String::new() } else { format!(" in pool {pool}") };
         let vips = || match self.failover_set.as_str() {
             "" => "the VIPs".to_owned(),
             set => format!("failover set {set}"),
@@ -227,9 +238,13 @@ impl Event {
             Kind::RealServerCleared => {
                 format!("real server {real_server} of pool {pool} is no longer suspect")
             }
-            Kind::Drained => format!("real server {real_server}{service_suffix} is {reason}"),
+            Kind::Drained => {
+                format!("real server {real_server}{service_suffix}{pool_suffix} is {reason}")
+            }
             Kind::Undrained => {
-                format!("real server {real_server}{service_suffix} is no longer drained")
+                format!(
+                    "real server {real_server}{service_suffix}{pool_suffix} is no longer drained"
+                )
             }
             Kind::DirectorDrained => format!("director {node} is {reason}"),
             Kind::DirectorUndrained => format!("director {node} is no longer drained"),
@@ -254,6 +269,8 @@ impl Event {
             Kind::NodeLost => format!("node {node} is unreachable"),
             Kind::NodeBack => format!("node {node} is reachable again"),
             Kind::NodeReplaced => format!("node {node} was replaced{reason_suffix}"),
+            Kind::NodeForgotten => format!("ephemeral node {node} was forgotten{reason_suffix}"),
+            Kind::ServersChanged => format!("discovery for pool {pool} has {reason}"),
             Kind::NoQuorum => format!("quorum was lost {reason}"),
             Kind::CertificateEnds => format!("{node}: {reason}"),
             Kind::Pending | Kind::Confirmed | Kind::TakenBack => reason.clone(),

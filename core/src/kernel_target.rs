@@ -38,6 +38,7 @@ mod standby_tables;
 mod suspects;
 #[cfg(test)]
 mod tests;
+pub mod vip_tests;
 mod weight_explanation;
 mod weights;
 

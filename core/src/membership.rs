@@ -3,9 +3,11 @@
 //! Inputs: the members, the current configuration and each node's replication progress. Output: the next change, if
 //! any.
 
+mod departures;
 mod joining;
 
-pub use joining::{JoinMode, may_replace};
+pub use departures::{Departures, FORGET_TIMEOUT};
+pub use joining::{JoinMode, may_replace, predecessors};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::{Member, NodeId};
@@ -103,8 +105,8 @@ pub const fn missing_vote_reason(voters: usize) -> &'static str {
 }
 
 /// Returns the members that should vote, preferring reachable ones. A witness keeps its vote when one with a lower ID
-/// returns, because all witnesses are equivalent. A director that is `down` votes only if too few other members are
-/// left.
+/// returns, because all witnesses are equivalent. An ephemeral node, and then a director that is `down`, votes only if
+/// too few other members are left.
 pub(super) fn desired_voters<'a>(
     members: impl IntoIterator<Item = &'a Member>,
     silent: &BTreeSet<NodeId>,
@@ -117,7 +119,8 @@ pub(super) fn desired_voters<'a>(
         present.into_iter().partition(|member| member.is_director());
     directors.sort_by_key(|member| (silent.contains(&member.id), member.id));
     witnesses.sort_by_key(|member| {
-        (silent.contains(&member.id), !current_voters.contains(&member.id), member.id)
+        let id = member.id;
+        (member.is_ephemeral, silent.contains(&id), !current_voters.contains(&id), id)
     });
     directors.truncate(MAX_VOTING_DIRECTORS);
     witnesses.truncate(FEWEST_VOTERS.saturating_sub(directors.len()));
@@ -262,6 +265,7 @@ mod tests {
             addresses: vec![[192, 0, 2, octet].into()],
             grpc: ([192, 0, 2, octet], 7400).into(),
             lease: ([192, 0, 2, octet], 7401).into(),
+            is_ephemeral: false,
         }
     }
 

@@ -4,3 +4,4 @@ pub mod ca_rotation;
 pub mod join_tokens;
 pub mod lease_keys;
 pub mod operators;
+pub mod pool_scope;

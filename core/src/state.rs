@@ -13,6 +13,7 @@ mod discovery_results;
 mod document_diff;
 mod drains_and_overrides;
 mod dynamic_weights;
+mod ephemeral_nodes;
 mod event_log;
 mod historical_state;
 mod history;
@@ -52,6 +53,7 @@ use derive_events::server_event;
 pub(crate) use document_diff::DocumentDiff;
 use drains_and_overrides::DrainsAndOverrides;
 use dynamic_weights::DynamicWeights;
+pub use ephemeral_nodes::ExpelledNodes;
 use event_log::AffectedPools;
 pub use event_log::{Events, MAX_EVENTS, NotificationProgress, ReportedState};
 pub use historical_state::{HistoricalState, PastNode, PastServer, ServerCondition};
@@ -108,6 +110,8 @@ pub struct State {
     /// Recently removed members, oldest first.
     former_members: VecDeque<Member>,
     next_node_id: u64,
+    /// The ephemeral nodes that an admin has removed.
+    expelled_nodes: Arc<ExpelledNodes>,
     /// The further addresses that current members have reported. No set is empty.
     reported_addresses: Arc<BTreeMap<NodeId, BTreeSet<IpAddr>>>,
     /// The directors that an admin has declared down, until they vote again.
@@ -170,6 +174,7 @@ impl Default for State {
             members: Arc::default(),
             former_members: VecDeque::new(),
             next_node_id: 1,
+            expelled_nodes: Arc::default(),
             reported_addresses: Arc::default(),
             down_directors: BTreeSet::new(),
             readiness: ReadinessReports::default(),
@@ -205,7 +210,7 @@ impl State {
     pub fn init(fleet: impl Into<String>, first_node: Candidate) -> Self {
         let mut state =
             Self { fleet_name: fleet.into(), cluster_version: LEVEL, ..Self::default() };
-        state.admit_member(first_node);
+        state.admit_member(first_node, false);
         state
     }
 
@@ -526,7 +531,7 @@ impl State {
         let mut affected = Vec::new();
         for pool in self.document().pools.iter().filter(|pool| pool.slow_start.is_some()) {
             for real_server in self.real_servers(pool) {
-                if places.iter().any(|place| place.has(real_server)) {
+                if places.iter().any(|place| place.has_in(&pool.name, real_server)) {
                     let key = (pool.name.clone(), real_server.socket_addr());
                     affected.push((key, self.is_inactive(pool, real_server)));
                 }
@@ -553,22 +558,23 @@ impl State {
         let services = self.document().services.iter().filter(|it| it.pool == pool.name);
         let names = services.map(|it| it.name.as_str());
         !self.is_up(pool, real_server)
-            || self.drains_and_overrides.has_zero_weight(real_server, names)
+            || self.drains_and_overrides.has_zero_weight(&pool.name, real_server, names)
     }
 
     /// Returns a real server's weight after drains and overrides.
     pub(crate) fn weight_after_overrides(
         &self,
+        pool: &str,
         real_server: &RealServer,
         service: Option<&str>,
     ) -> u32 {
-        self.drains_and_overrides.weight(real_server, service)
+        self.drains_and_overrides.weight(pool, real_server, service)
     }
 
     /// Whether a real server is up, considering its health and any override.
     fn is_up(&self, pool: &Pool, real_server: &RealServer) -> bool {
         let is_healthy = self.fault(&pool.name, real_server.socket_addr()).is_none();
-        self.drains_and_overrides.is_up(real_server, is_healthy)
+        self.drains_and_overrides.is_up(&pool.name, real_server, is_healthy)
     }
 
     /// Returns the total weight that must be up for a pool to meet its quorum, or 1 if it has no sorry settings.
@@ -598,7 +604,7 @@ impl State {
         servers
             .filter(|server| !self.has_left(server.address))
             .map(|listed| self.dynamic_weights.with_dynamic_weight(&pool.name, listed))
-            .map(|server| u64::from(self.weight_after_overrides(&server, None)))
+            .map(|server| u64::from(self.weight_after_overrides(&pool.name, &server, None)))
             .sum()
     }
 

@@ -50,7 +50,15 @@ impl Feature {
         "standbys that have the holder's connections, and `sloppy_tcp` only around a takeover",
     );
 
+    pub const SHARED_FLEET: Self = Self::new(
+        12,
+        "ephemeral nodes, logins for a team's pools, and a separate drain for each author",
+    );
+    pub const VIP_TESTS: Self =
+        Self::new(12, "discovered real servers that wait until they have the VIP");
     pub const ALL: &[Self] = &[
+        Self::SHARED_FLEET,
+        Self::VIP_TESTS,
         Self::CONNECTION_COPY,
         Self::FILE_DEFAULTS,
         Self::ENOUGH_SERVERS,

@@ -72,6 +72,10 @@ impl Client {
         Self { is_watching: true, ..self }
     }
 
+    pub(crate) const fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
     /// Returns a client for the same endpoints with different certificates.
     pub(crate) fn with_certificates(self, certificates: Certificates) -> Self {
         Self { tls: Some(certificates), ..self }

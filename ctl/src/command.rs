@@ -47,6 +47,7 @@ mod inspect;
 mod interop;
 mod objects;
 mod operations;
+mod poll_delay;
 mod time_range;
 
 // In the order of the reference.

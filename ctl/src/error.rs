@@ -59,6 +59,8 @@ pub(crate) struct Failure {
     pub(crate) is_response_lost: bool,
     /// Whether the request was refused, without any effect, because the fleet has no quorum.
     pub(crate) lacks_quorum: bool,
+    /// Whether the request was refused, because it would undo or confirm another author's work.
+    pub(crate) concerns_other_author: bool,
 }
 
 impl Failure {
@@ -71,6 +73,7 @@ impl Failure {
             hint: None,
             is_response_lost: false,
             lacks_quorum: false,
+            concerns_other_author: false,
         }
     }
 
@@ -163,7 +166,15 @@ impl Failure {
         let is_response_lost = is_response_lost(status);
         let details = conflict.map_or_default(describe_conflicting_revisions);
         let lacks_quorum = exit == Exit::NoQuorum && is_no_quorum_error(status);
-        Self { details, hint, is_response_lost, lacks_quorum, ..Self::new(exit, message) }
+        let concerns_other_author = reason_code(status) == Some("other-author");
+        Self {
+            details,
+            hint,
+            is_response_lost,
+            lacks_quorum,
+            concerns_other_author,
+            ..Self::new(exit, message)
+        }
     }
 
     /// Formats the failure for standard error: `error: …`, the details, a blank line, and `hint: …`.

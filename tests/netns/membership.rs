@@ -4,6 +4,7 @@ mod adaptive_policy;
 mod addresses;
 mod differences;
 mod disasters;
+mod ephemeral;
 mod init;
 mod members;
 mod node_down;

@@ -52,6 +52,7 @@ pub mod random;
 pub mod readme;
 pub mod reference;
 pub mod routed;
+pub mod shared_fleet;
 pub mod site;
 pub mod snmp;
 pub mod split_brain;

@@ -1,6 +1,7 @@
 //! On the leader: reconciles Raft's voters and learners with the fleet's members, one change at a time.
 //!
-//! A new leader first assigns a fleet ID if the state has none. The leader also makes `no_quorum: adaptive` strict.
+//! A new leader first assigns a fleet ID if the state has none. The leader also makes `no_quorum: adaptive` strict,
+//! and forgets the ephemeral nodes that have disappeared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,10 +11,11 @@ use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::failover::adaptive_quorum;
 use lvsmesh_core::fleet::vote_swap;
 use lvsmesh_core::fleet_id::FleetId;
-use lvsmesh_core::membership::{self, Change, UnavailableMembers};
+use lvsmesh_core::membership::{self, Change, Departures, UnavailableMembers};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::OLDEST;
+use lvsmesh_kernel::clock::raw_now;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -47,6 +49,7 @@ async fn reconcile_membership(task: &Membership) {
     let (mut statuses, mut applied) = (fleet.raft.status.clone(), fleet.raft.state.clone());
     let mut resignations = task.resignations.subscribe();
     let mut unreachable_since = BTreeMap::new();
+    let mut departures = Departures::default();
     loop {
         prune_resignations(task).await;
         // Any change after this point wakes the wait below.
@@ -75,6 +78,12 @@ async fn reconcile_membership(task: &Membership) {
             stopping,
             down: state.down_directors().clone(),
         };
+        let nodes = departures.update(raw_now(), &state, &status.voters, &away.silent, can_commit);
+        if !nodes.is_empty() {
+            tracing::info!(?nodes, "forgetting ephemeral nodes that have disappeared");
+            commit(fleet, &state, Command::Forget { nodes, successor: None }).await;
+            continue;
+        }
         // A new leader may have an outdated configuration until it has committed an entry.
         let pending_change = status
             .settled

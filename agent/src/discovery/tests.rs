@@ -116,6 +116,7 @@ async fn run_discovery(
         passing: PassingServers::default(),
         checks: OnDemandChecks::default(),
         connection_tracker: NoConnections,
+        vip_sockets: None,
     };
     run_in_each_leader_term(log, state, raft_status, |proposer, state| {
         supervise_sources(proposer, state, context.clone())

@@ -40,7 +40,7 @@ impl Message {
         let mut events: Vec<&Event> =
             state.events().after(done).take_while(|event| event.number <= upto).collect();
         let dropped_count = (events.last()?.number - done).saturating_sub(events.len() as u64);
-        events.retain(|event| !skipped.contains(&event.number) && !event.kind.is_about_suspect());
+        events.retain(|event| !skipped.contains(&event.number) && event.kind.is_notified());
         // keepalived sends its own notifications, and a trial raises none.
         events.retain(|event| event.kind != Kind::TrialVipMoved);
         let last = events.last()?;

@@ -342,7 +342,8 @@ pub(super) async fn send_join_request<Q, A>(
     let unknown_ca_hint = rejection_symptoms.iter().any(|symptom| reason.contains(symptom)).then(|| {
         "this node's certificate may not be signed by the fleet's CA; check the log of the remote agent".to_owned()
     });
-    Err(BootstrapError::Refused { address, reason, hint: hint.or(unknown_ca_hint) })
+    let is_final = status.metadata().get(trailers::REASON).is_some_and(|it| it == trailers::TOKEN);
+    Err(BootstrapError::Refused { address, reason, hint: hint.or(unknown_ca_hint), is_final })
 }
 
 /// Fails if the leader has answered with the directors whose tracking this machine lacks.

@@ -19,6 +19,7 @@ use super::bootstrap::{
 use super::busy_agent::retry_while_busy;
 use super::error::BootstrapError;
 use super::machine_config::Machine;
+use super::rejoin_token;
 use crate::config::{Config, derived_keys_path};
 use crate::node::identity::Identity;
 use crate::pki::anonymous_client;
@@ -99,6 +100,7 @@ async fn join_with_token(
         replace: machine.replaces,
         lacks_tracking: machine.lacks_tracking,
         inherits_roles: machine.inherits_roles(),
+        former_id: machine.former_id.map(|id| id.0),
     };
     let connector = Connector::anonymous(tls_config).for_joining();
     let enrol = async |request: tonic::Request<EnrolRequest>| {
@@ -135,6 +137,7 @@ async fn join_with_token(
     KeyStore::remove_all(data_dir)?;
     let wire::NodeCertificates { certificate, authority } = bundle;
     KeyStore::open(data_dir)?.store(&key, &CertificateBundle { certificate, authority })?;
+    rejoin_token::store(data_dir, own_member.is_ephemeral.then_some(token))?;
     initial_log::join(log, identity.id, &seed)?;
     machine.save_derived_keys()?;
     machine.adopt_timing(timing.as_ref());
@@ -156,6 +159,7 @@ fn connect_error(address: SocketAddr, error: &std::io::Error) -> BootstrapError 
 pub(super) fn clean_up_failed_join(dir: &Path, log: &Path) {
     drop(remove_if_exists(log.to_owned()));
     drop(KeyStore::remove_all(dir));
+    drop(rejoin_token::store(dir, None));
     drop(remove_if_exists(derived_keys_path(dir)));
     // This succeeds only if the directory is empty.
     drop(std::fs::remove_dir(dir));

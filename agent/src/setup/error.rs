@@ -66,6 +66,8 @@ pub enum BootstrapError {
         /// The resolver's error, if the lookup failed.
         source: Option<std::io::Error>,
     },
+    #[error("cannot store the join token in {}", path.display())]
+    RejoinToken { path: PathBuf, source: std::io::Error },
     #[error("the agent at {address} refused the join request: {reason}")]
     Refused {
         address: SocketAddr,
@@ -73,6 +75,8 @@ pub enum BootstrapError {
         reason: String,
         /// The agent's suggested fix.
         hint: Option<String>,
+        /// Whether the fleet has refused the token, so that a retry cannot succeed.
+        is_final: bool,
     },
     /// The machine was not admitted, because that needs its operator's consent.
     #[error(
@@ -142,6 +146,7 @@ impl BootstrapError {
                 "restore the files, or run `lvs-agent leave` here and join again with a token from `lvsctl token create`".to_owned(),
             ),
             Self::Tls(_)
+            | Self::RejoinToken { .. }
             | Self::Keys(_)
             | Self::Issue(_)
             | Self::Ticket(_)

@@ -69,6 +69,7 @@ pub(super) fn create_ca_and_tokens(
             names: String::new(),
             from: None,
             author: format!("local/{}", config.name),
+            is_ephemeral: false,
         };
         join_tokens.create(record, millis(now));
         invitations.push(Invitation { role, ticket: join_token });

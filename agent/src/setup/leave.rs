@@ -110,6 +110,7 @@ pub async fn leave(config: &Config, insecure: bool) -> Result<(), BootstrapError
     let log = take_out_of_service(config, insecure, "its agent has left the fleet").await?;
     Identity::remove(&config.data_dir)?;
     KeyStore::remove_all(&config.data_dir)?;
+    super::rejoin_token::store(&config.data_dir, None)?;
     remove_if_exists(crate::node::spare_records::spares_path(&config.data_dir))?;
     remove_if_exists(crate::config::derived_keys_path(&config.data_dir))?;
     drop(log);

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::lease::Profile;
+use lvsmesh_core::model::NodeId;
 use lvsmesh_core::model::Role;
 use lvsmesh_proto::internal::v1::TimingKeys;
 
@@ -112,6 +113,8 @@ pub struct Machine {
     pub starts_pair: bool,
     /// Whether the machine joins because of `[join]`, without a command.
     pub(crate) joins_automatically: bool,
+    /// For an ephemeral node that joins again by itself: the ID that it had.
+    pub(crate) former_id: Option<NodeId>,
     /// Whether it tracks nothing, and may become a director only if no other director has tracked items.
     pub(super) lacks_tracking: bool,
     /// The path of `agent.toml`; `None` for a member that rejoins by itself, with an unchanged configuration.
@@ -140,6 +143,7 @@ impl From<Config> for Machine {
             replaces: false,
             starts_pair: false,
             joins_automatically: false,
+            former_id: None,
             lacks_tracking: false,
             config_path: None,
             draft: None,

@@ -107,8 +107,9 @@ fn add_unreachable_nodes(
     evidence: Evidence<'_>,
     impact: &FailureImpact<'_>,
 ) {
-    let Evidence { state, responses, status, .. } = evidence;
-    for member in state.members() {
+    let Evidence { state, raft, responses, status, .. } = evidence;
+    let departed = state.departed_nodes(&raft.voters);
+    for member in state.members().filter(|member| !departed.contains(&member.id)) {
         let (name, address) = (&member.name, member.grpc);
         let mut add = |topic, line| {
             // An unreachable node must be diagnosed locally.

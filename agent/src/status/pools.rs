@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use lvsmesh_core::command::{SourceStatus, Verdict};
 use lvsmesh_core::discovery::unlisted_reason;
 use lvsmesh_core::kernel_target::discovery_pause;
+use lvsmesh_core::kernel_target::vip_tests::AWAITS_VIP_REASON;
 use lvsmesh_core::model::{Pool, PoolSource, RealServer};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::status::SyncState;
@@ -70,15 +71,18 @@ pub(super) fn add_servers(
 
 fn server(state: &State, pool: &Pool, server: &RealServer) -> v1::PoolServer {
     let address = server.socket_addr();
-    let forced = state.overridden(server).filter(|it| !matches!(it.verdict, Verdict::Weight(_)));
+    let forced =
+        state.overridden(&pool.name, server).filter(|it| !matches!(it.verdict, Verdict::Weight(_)));
     let (label, reason) = if let Some(reason) = unlisted_reason(state, pool, address) {
         ("draining", reason)
-    } else if let Some((_, drain)) = state.drained(server, None) {
+    } else if let Some((_, drain)) = state.drained(&pool.name, server, None) {
         ("drained", drain.to_string())
     } else if let Some(forced) = forced {
         (if forced.verdict == Verdict::Up { "up" } else { "down" }, forced.to_string())
     } else if let Some(fault) = state.fault(&pool.name, address) {
         ("down", fault.to_string())
+    } else if state.discovered(&pool.name).is_some_and(|it| it.awaiting_vip.contains(&address)) {
+        ("down", AWAITS_VIP_REASON.to_owned())
     } else if let Some(cause) = state.suspicion(&pool.name, address) {
         ("suspect", cause.to_owned())
     } else {

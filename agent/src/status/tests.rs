@@ -248,6 +248,7 @@ fn warnings_are_one_line_each_and_ordered_by_urgency() {
         unhealthy: [].into(),
         unlisted: [].into(),
         inherited: [].into(),
+        awaiting_vip: BTreeSet::new(),
     }));
     let missing = Some("VIP 192.168.3.100 is not on lo".to_owned());
     fleet.apply_command(Command::Ready(Readiness {

@@ -365,6 +365,7 @@ mod tests {
             outgoing: false,
             ahead_by: None,
             start_ms: None,
+            pools: None,
         };
         fleet.state = fleet.state.clone().with_join_tokens(join_tokens);
         fleet.apply_command(Command::AddOperator { operator, unix_ms: 0 });

@@ -193,6 +193,8 @@ const fn is_fault(kind: Kind) -> bool {
         | Kind::TrackingRecovered
         | Kind::PathRecovered
         | Kind::NodeReplaced
+        | Kind::NodeForgotten
+        | Kind::ServersChanged
         | Kind::RealServerCleared
         | Kind::AddressConflictEnded
         | Kind::TrialVipMoved

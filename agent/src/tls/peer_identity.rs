@@ -5,6 +5,7 @@ use std::fmt;
 use lvsmesh_core::fleet::peer_identity::NodeCertificate;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::pki::operators::OperatorRole;
+use lvsmesh_core::pki::pool_scope::PoolScope;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -83,6 +84,14 @@ pub(crate) struct Grant {
     pub role: OperatorRole,
     /// If set, the name of the only node that the call may affect, because the role lacks fleet-wide access.
     pub only: Option<String>,
+    /// Set for a team's login, whose `role` is `Viewer`: the pools whose real servers it may change.
+    pub pools: Option<PoolScope>,
+}
+
+impl Grant {
+    pub(crate) const fn of_role(role: OperatorRole) -> Self {
+        Self { role, only: None, pools: None }
+    }
 }
 
 /// Why a certificate has no valid identity.

@@ -24,3 +24,5 @@ pub(crate) const TOKEN: &str = "token";
 pub const NO_LOG: &str = "no-log";
 /// [`REASON`] value: an agent's call reached a different node or fleet than intended.
 pub(crate) const WRONG_NODE: &str = "wrong-node";
+/// [`REASON`] value: the request would undo or confirm another author's work.
+pub const OTHER_AUTHOR: &str = "other-author";

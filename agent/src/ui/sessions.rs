@@ -263,6 +263,7 @@ mod tests {
             outgoing: false,
             ahead_by: None,
             start_ms: None,
+            pools: None,
         };
         fleet.apply_command(Command::AddOperator { operator, unix_ms: 0 });
         assert!(sample_operator_session().is_valid(&fleet.state, 1));

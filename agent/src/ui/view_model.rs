@@ -145,7 +145,7 @@ pub(super) fn add_pool_details(fleet: &mut Value, status: &StatusResponse, state
             let is_checked = pools.get(pool).is_some_and(|it| !it.checks.is_empty());
             details.push(json!({ "name": pool, "size": servers.len(), "checked": is_checked }));
             for (server, row) in servers.iter().zip(rows.by_ref().filter_map(Value::as_array_mut)) {
-                if is_forced_down(server, state) {
+                if is_forced_down(pool, server, state) {
                     row[3] = FORCED_DOWN.into();
                 } else if serves_despite_failure(pool, server, state) {
                     row[3] = FAILING.into();
@@ -157,9 +157,9 @@ pub(super) fn add_pool_details(fleet: &mut Value, status: &StatusResponse, state
     }
 }
 
-fn is_forced_down(server: &RealServerStatus, state: &State) -> bool {
+fn is_forced_down(pool: &str, server: &RealServerStatus, state: &State) -> bool {
     let verdict = |address: SocketAddr| {
-        Some(state.overridden(&RealServer::new(address.ip(), address.port(), 1))?.verdict)
+        Some(state.overridden(pool, &RealServer::new(address.ip(), address.port(), 1))?.verdict)
     };
     server.serving_state() == Some(RealServerState::Drained)
         && server.address.parse().ok().and_then(verdict) == Some(Verdict::Down)

@@ -21,6 +21,7 @@ mod replicas;
 mod reports;
 mod roles;
 mod rollback;
+mod teams;
 mod trying;
 
 use std::collections::BTreeSet;

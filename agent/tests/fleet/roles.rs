@@ -203,6 +203,16 @@ pub(crate) async fn create_operator_with_lifetime(
     role: &str,
     lifetime_ms: u64,
 ) -> (Credentials, v1::CreateOperatorResponse) {
+    create_scoped_operator(agent, name, role, lifetime_ms, "").await
+}
+
+pub(crate) async fn create_scoped_operator(
+    agent: &Agent,
+    name: &str,
+    role: &str,
+    lifetime_ms: u64,
+    pools: &str,
+) -> (Credentials, v1::CreateOperatorResponse) {
     let key = rcgen::KeyPair::generate().unwrap();
     let request = rcgen::CertificateParams::default().serialize_request(&key).unwrap();
     let create_request = v1::CreateOperatorRequest {
@@ -210,6 +220,7 @@ pub(crate) async fn create_operator_with_lifetime(
         role: role.into(),
         lifetime_ms,
         request: request.der().to_vec(),
+        pools: pools.into(),
     };
     let response =
         agent.local_control().create_operator(create_request).await.unwrap().into_inner();

@@ -23,7 +23,7 @@ impl DrainRefusal {
     pub const fn hint(&self) -> &'static str {
         match self {
             Self::ReplacedPool { .. } => {
-                "run `lvsctl drain SERVER --wait` first, and then make the change without --drain"
+                "keep the service's pool and replace the real servers in it, or cut their connections with --drain 0"
             }
             Self::RemovedListener { .. } => {
                 "move the clients away, wait until `lvsctl ipvs conns` lists none there, and omit --drain"

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use crate::model::RealServer;
 
-/// The target of a drain or override: a real server address, optionally narrowed to one port and one service.
+/// The target of a drain or override: a real server address, optionally narrowed to a port, a service and a pool.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
     pub address: IpAddr,
@@ -13,25 +13,44 @@ pub struct Place {
     pub port: Option<u16>,
     /// Service name; `None` matches any service.
     pub service: Option<String>,
+    /// Pool name; `None` matches any pool. A team's drains and overrides always name one.
+    pub pool: Option<String>,
 }
 
 impl Place {
     /// Returns a drain or override target for all ports and services of an address.
     #[must_use]
     pub const fn all_ports(address: IpAddr) -> Self {
-        Self { address, port: None, service: None }
+        Self { address, port: None, service: None, pool: None }
     }
 
     /// Returns a drain or override target for one address and port, in all services.
     #[must_use]
     pub const fn at(real_server: SocketAddr) -> Self {
-        Self { address: real_server.ip(), port: Some(real_server.port()), service: None }
+        Self {
+            address: real_server.ip(),
+            port: Some(real_server.port()),
+            service: None,
+            pool: None,
+        }
     }
 
-    /// Whether the real server's address and port match. The service is ignored.
+    /// Whether the real server's address and port match. The service and the pool are ignored.
     #[must_use]
     pub fn has(&self, real_server: &RealServer) -> bool {
         self.address == real_server.address && self.port.is_none_or(|port| port == real_server.port)
+    }
+
+    /// Like [`Self::has`], for a real server of `pool`.
+    #[must_use]
+    pub fn has_in(&self, pool: &str, real_server: &RealServer) -> bool {
+        self.has(real_server) && self.pool.as_deref().is_none_or(|own| own == pool)
+    }
+
+    /// Returns ` in pool NAME` for messages, or an empty string.
+    #[must_use]
+    pub fn pool_suffix(&self) -> String {
+        self.pool.as_ref().map_or_default(|pool| format!(" in pool {pool}"))
     }
 
     /// Whether this place matches everything that `other` matches.
@@ -40,6 +59,7 @@ impl Place {
         self.address == other.address
             && self.port.is_none_or(|port| other.port == Some(port))
             && (self.service.is_none() || self.service == other.service)
+            && (self.pool.is_none() || self.pool == other.pool)
     }
 
     /// Formats the address and optional port: `192.0.2.3` or `192.0.2.3:80`.

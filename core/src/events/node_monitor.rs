@@ -110,6 +110,7 @@ impl NodeMonitor {
             .retain(|node, _| sample.nodes.contains(node) && !sample.heard.contains(node));
         let started = self.started_nodes.get_or_insert_with(|| sample.nodes.clone());
         started.extend(sample.heard);
+        started.retain(|node| sample.nodes.contains(node));
         for &node in sample.nodes {
             let timeout =
                 if started.contains(&node) { UNREACHABLE_TIMEOUT } else { FIRST_START_TIMEOUT };

@@ -71,7 +71,7 @@ fn is_meant_to_serve(server: &Assessment<'_>) -> bool {
 
 fn depends_on_checks(state: &State, pool: &Pool, server: &RealServer) -> bool {
     pool.checks.iter().any(|check| check.is_for(server.socket_addr()))
-        && state.overridden(server).is_none_or(|it| it.verdict != Verdict::Up)
+        && state.overridden(&pool.name, server).is_none_or(|it| it.verdict != Verdict::Up)
 }
 
 /// How some real servers fare once they are undrained.
@@ -93,9 +93,10 @@ impl UndrainOutlook {
     pub fn new(state: &State, places: &[Place]) -> Self {
         let mut outlook = Self::default();
         let (document, mut lookup) = (state.document(), LookupCache::new(state));
-        let is_selected = |server: &RealServer, service: Option<&String>| {
+        let is_selected = |pool: &Pool, server: &RealServer, service: Option<&String>| {
             places.iter().any(|it| {
-                it.has(server) && (it.service.is_none() || it.service.as_ref() == service)
+                it.has_in(&pool.name, server)
+                    && (it.service.is_none() || it.service.as_ref() == service)
             })
         };
         let mut used_pools = BTreeSet::new();
@@ -108,14 +109,14 @@ impl UndrainOutlook {
             {
                 used_pools.insert(&tier.pool.name);
                 for server in &tier.assessments {
-                    if is_selected(&server.real_server, Some(&service.name)) {
+                    if is_selected(tier.pool, &server.real_server, Some(&service.name)) {
                         outlook.add(state, tier.pool, server);
                     }
                 }
             }
         }
         for pool in document.pools.iter().filter(|it| !used_pools.contains(&it.name)) {
-            for server in state.real_servers(pool).iter().filter(|it| is_selected(it, None)) {
+            for server in state.real_servers(pool).iter().filter(|it| is_selected(pool, it, None)) {
                 if let Some(fault) = state.fault(&pool.name, server.socket_addr()) {
                     outlook.idle.entry(server.socket_addr()).or_insert_with(|| fault.reason());
                 }

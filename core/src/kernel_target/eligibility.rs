@@ -7,6 +7,7 @@ use super::directors_in_pools::has_several_directors;
 use super::forwarding_setup;
 use super::lookup_cache::{LookupCache, ReportedConfig};
 use super::suspects::Suspicion;
+use super::vip_tests::AWAITS_VIP_REASON;
 use crate::command::{Drain, Override, Place, Verdict};
 use crate::discovery::unlisted_reason;
 use crate::document::routing_loop_message;
@@ -17,11 +18,11 @@ use crate::model::{
     Forwarding, Listen, Member, NewServers, OnFailure, Pool, PoolSource, RealServer, Scheduler,
     Service,
 };
+use crate::state::State;
+use crate::version::Feature;
 
 const NODE_REMOVED_REASON: &str =
     "its node was removed from the fleet; rejoin the node, or remove the real server from the pool";
-use crate::state::State;
-use crate::version::Feature;
 
 /// The eligibility decision for one real server and one VIP.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,6 +104,8 @@ pub(super) enum Remedy {
     EditDocument,
     /// Fix the real server's machine.
     FixMachine,
+    /// Give the machine the VIP, with an agent or without.
+    ConfigureVip,
     /// The obstacle should clear by itself.
     Wait,
 }
@@ -121,6 +124,7 @@ impl Remedy {
 /// - `min_healthy` keeps enough unhealthy real servers to reach the minimum, in pool order. Real servers with weight 0
 ///   do not count, because they get no new connections.
 /// - A real server that has never been checked is up, unless `new_servers` makes it wait.
+/// - A discovered real server that lacks the VIP waits, while the pool has enough others.
 /// - A real server that has left its list or its discovery source is omitted if the service does not drain it.
 /// - A real server whose drain is closed is not in the IPVS table, but see [`relies_on_hashing`].
 /// - Overrides take precedence over the document's weight and the health check.
@@ -132,7 +136,7 @@ pub(super) fn assess_real_servers<'a>(
 ) -> Vec<Assessment<'a>> {
     let mut failed: Vec<usize> = Vec::new();
     let mut forced_down: Vec<usize> = Vec::new();
-    let mut healthy_count = 0;
+
     let mut assessments: Vec<Assessment<'a>> = Vec::new();
     let state = lookup.state;
     let real_servers = state.real_servers(pool);
@@ -155,10 +159,13 @@ pub(super) fn assess_real_servers<'a>(
         }
         let listed = state.dynamic_weights().with_dynamic_weight(&pool.name, listed);
         let name = Some(service.name.as_str());
-        let drained = state.drained(&listed, name);
-        let active_override = state.overridden(&listed);
-        let weight =
-            if removal.is_some() { 0 } else { state.weight_after_overrides(&listed, name) };
+        let drained = state.drained(&pool.name, &listed, name);
+        let active_override = state.overridden(&pool.name, &listed);
+        let weight = if removal.is_some() {
+            0
+        } else {
+            state.weight_after_overrides(&pool.name, &listed, name)
+        };
         let real_server = RealServer { weight, ..listed };
         let forwarding = service.forwarding_to(&real_server);
         if !can_serve_vip(service, &real_server, vip, mixed) {
@@ -203,14 +210,12 @@ pub(super) fn assess_real_servers<'a>(
                 failed.push(index);
                 Some(fault.reason())
             }
-            (None, None, None) => {
-                healthy_count += u32::from(real_server.weight > 0);
-                None
-            }
+            (None, None, None) => None,
         };
         let serving = reason.is_none();
         is_intentional |= serving || removal.is_some();
-        let drain = drained.map(|(_, drain)| drain.to_string());
+        let drains = state.drains_of(&pool.name, &listed, name).map(|(_, drain)| drain.to_string());
+        let drain = drained.map(|_| Vec::from_iter(drains).join("; "));
         let operator_reason = || drain.or_else(|| active_override.map(ToString::to_string));
         let removal_reason = || removal.and_then(|_| unlisted_reason(state, pool, socket_addr));
         let reason = reason.or_else(removal_reason).or_else(operator_reason);
@@ -235,11 +240,12 @@ pub(super) fn assess_real_servers<'a>(
         });
     }
 
+    hold_back_servers_without_vip(state, service, pool, &mut assessments);
     if pool.new_servers == NewServers::Auto && !can_new_servers_wait(state, pool, &assessments) {
         failed.retain(|index| !assessments[*index].stop_waiting());
-        let is_healthy = |it: &&Assessment<'_>| it.serving && it.real_server.weight > 0;
-        healthy_count = assessments.iter().filter(is_healthy).map(|_| 1).sum();
     }
+    let is_healthy = |it: &&Assessment<'_>| it.serving && it.real_server.weight > 0;
+    let healthy_count: u32 = assessments.iter().filter(is_healthy).map(|_| 1).sum();
     let mut missing = pool.min_healthy.saturating_sub(healthy_count);
     for index in failed {
         let assessment = &mut assessments[index];
@@ -268,6 +274,34 @@ pub(super) fn assess_real_servers<'a>(
         assessment.serving &= !assessment.inputs.drain.is_some_and(|(_, drain)| is_removed(drain));
     }
     assessments
+}
+
+/// Takes the real servers that await the VIP out of the table, if the others are enough for `pool`.
+fn hold_back_servers_without_vip(
+    state: &State,
+    service: &Service,
+    pool: &Pool,
+    assessments: &mut [Assessment<'_>],
+) {
+    let awaiting = state.discovered(&pool.name).map(|it| &it.awaiting_vip);
+    let Some(awaiting) = awaiting.filter(|it| !it.is_empty()) else { return };
+    let awaits_vip = |it: &&mut Assessment<'_>| {
+        awaiting.contains(&it.real_server.socket_addr())
+            && service.forwarding_to(&it.real_server) == Forwarding::Dr
+            && it.inputs.active_override.is_none_or(|it| it.verdict != Verdict::Up)
+    };
+    let (waiting, ready): (Vec<_>, Vec<_>) =
+        assessments.iter_mut().filter(|it| it.serving).partition(awaits_vip);
+    let ready_weight: u64 = ready.iter().map(|it| u64::from(it.real_server.weight)).sum();
+    if ready_weight < state.required_weight(pool) || ready.len() < pool.min_healthy as usize {
+        return;
+    }
+    for assessment in waiting {
+        (assessment.serving, assessment.is_intentional) = (false, false);
+        assessment.reason = Some(AWAITS_VIP_REASON.to_owned());
+        assessment.inputs.obstacle =
+            Some(Remedy::ConfigureVip.into_obstacle(AWAITS_VIP_REASON.to_owned()));
+    }
 }
 
 /// Whether the real servers that serve are enough for `pool`.

@@ -1,6 +1,7 @@
 //! Planner tests. The reference deployment has directors `lvs-1` (.101) and `lvs-2` (.102), real servers `lvs-2` and
 //! `web-1` (.3), and VIP .100.
 
+mod awaiting_vip;
 mod checks;
 mod combined;
 mod connection_expiry;
@@ -537,6 +538,7 @@ fn discovered_pool_uses_latest_discovery_result() {
         unhealthy: [].into(),
         unlisted: [].into(),
         inherited: [].into(),
+        awaiting_vip: BTreeSet::new(),
     }));
     assert_eq!(fleet.table(), [(100, vec![(9, 4)])]);
     fleet.report_readiness(WEB_1, None);

@@ -14,7 +14,7 @@ use super::lookup_cache::LookupCache;
 use super::sorry_pools::{self, Tier};
 use super::suspects::Suspicion;
 use super::weights::WeightScaler;
-use crate::command::{Drain, FULL_WEIGHT_TENTHS, Override, SourceStatus, Verdict};
+use crate::command::{Drain, FULL_WEIGHT_TENTHS, Override, Place, SourceStatus, Verdict};
 use crate::discovery::unlisted_reason;
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
@@ -204,8 +204,11 @@ fn explain_real_server(
     let drain = match inputs.drain {
         Some((place, drain)) => {
             let remedy = format!("undrain it with `lvsctl undrain {place}`");
-            let description = describe_drain(drain, place.service.as_deref());
-            ExplanationStep::blocking("drain", description, remedy)
+            let others = state.drains_of(&tier.pool.name, real_server, place.service.as_deref());
+            let others = others.filter(|other| *other != (place, drain));
+            let descriptions: Vec<String> =
+                [(place, drain)].into_iter().chain(others).map(describe_drain).collect();
+            ExplanationStep::blocking("drain", descriptions.join("; "), remedy)
         }
         None => match unlisted_reason(state, tier.pool, socket_addr) {
             Some(reason) if state.removal(&tier.pool.name, socket_addr).is_some() => {
@@ -225,7 +228,7 @@ fn explain_real_server(
     }
     let mut links = vec![weight, drain];
     if let Some((active_override, place)) =
-        inputs.active_override.zip(state.overridden_at(real_server))
+        inputs.active_override.zip(state.overridden_at(&tier.pool.name, real_server))
     {
         links.push(explain_override(active_override, &place.to_string()));
     }
@@ -253,9 +256,10 @@ fn explain_real_server(
 }
 
 /// Formats a drain, for example `drained by operator/ann at 2026-03-01T12:00:00Z: new kernel`.
-fn describe_drain(drain: &Drain, service: Option<&str>) -> String {
+fn describe_drain((place, drain): (&Place, &Drain)) -> String {
     let Drain { author, unix_ms, message, .. } = drain;
-    let scope = service.map_or_default(|service| format!(" only for service {service}"));
+    let service = place.service.as_ref().map_or_default(|it| format!(" only for service {it}"));
+    let scope = service + &place.pool_suffix();
     let message_suffix = if message.is_empty() { String::new() } else { format!(": {message}") };
     format!("{}{scope} by {author} at {}{message_suffix}", drain.participle(), text::time(*unix_ms))
 }
@@ -414,6 +418,9 @@ fn explain_machine_setup(
     };
     let doctor_hint = node.map(|node| format!("diagnose it with `lvsctl doctor {node}`"));
     let remedy = match (remedy_kind, doctor_hint) {
+        (Remedy::ConfigureVip, _) => {
+            "join its agent, or configure the VIP on that machine".to_owned()
+        }
         (Remedy::EditDocument, _) | (_, None) => String::new(),
         (Remedy::FixMachine, Some(doctor_hint)) => doctor_hint,
         (Remedy::Wait, Some(doctor_hint)) => format!("wait a moment; otherwise {doctor_hint}"),

@@ -39,6 +39,8 @@ pub struct Member {
     pub grpc: SocketAddr,
     /// Address of the node's lease socket.
     pub lease: SocketAddr,
+    /// Whether the node is a real server that is expected to disappear, because it joined with an ephemeral token.
+    pub is_ephemeral: bool,
 }
 
 impl Member {

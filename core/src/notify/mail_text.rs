@@ -83,7 +83,10 @@ fn subject_items(
             Kind::VipsMoved | Kind::VipsLost => _ = holders.insert(event.holder_set(), *event),
             Kind::RealServerDown => _ = servers.insert(server, false),
             Kind::RealServerUp => _ = servers.insert(server, true),
-            Kind::RealServerSuspect | Kind::RealServerCleared => {}
+            Kind::RealServerSuspect
+            | Kind::RealServerCleared
+            | Kind::ServersChanged
+            | Kind::NodeForgotten => {}
             Kind::NodeLost => _ = nodes.insert(node, false),
             Kind::NodeBack => _ = nodes.insert(node, true),
             Kind::NodeReplaced => {

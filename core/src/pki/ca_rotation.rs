@@ -221,6 +221,7 @@ mod tests {
             addresses: vec![address.ip()],
             grpc: address,
             lease: address,
+            is_ephemeral: false,
         }
     }
 

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::model::{NodeId, Role};
+use crate::model::{Member, NodeId, Role};
 
 /// The replicated record of a join token.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +23,8 @@ pub struct Token {
     pub uses: u32,
     /// Whether the token has admitted a machine and had uses left.
     pub is_shared: bool,
+    /// Whether it admits real servers that are expected to disappear.
+    pub is_ephemeral: bool,
     /// Expiry time in Unix milliseconds.
     pub end_ms: u64,
     /// Pattern that the machine's name must match, with `*` as a wildcard. Empty allows any name.
@@ -116,8 +118,8 @@ impl JoinTokens {
         self.tokens.clear();
     }
 
-    /// Consumes one use of token `id` to admit a machine. If the machine replaces a member of the same name,
-    /// `replaced_roles` has that member's roles, which the token must allow too.
+    /// Consumes one use of token `id` to admit a machine. `replaced` is the member of the same name, whose roles the
+    /// token must allow too.
     ///
     /// # Errors
     ///
@@ -126,13 +128,16 @@ impl JoinTokens {
         &mut self,
         id: &str,
         bearer: Bearer<'_>,
-        replaced_roles: Option<&BTreeSet<Role>>,
+        replaced: Option<&Member>,
         now_ms: u64,
     ) -> Result<(), TokenRefusal> {
         let unknown = || TokenRefusal::Unknown { id: id.to_owned() };
         let token = self.tokens.get_mut(id).ok_or_else(unknown)?;
-        for roles in [Some(bearer.roles), replaced_roles].into_iter().flatten() {
+        for roles in [Some(bearer.roles), replaced.map(|it| &it.roles)].into_iter().flatten() {
             token.admits(Bearer { roles, ..bearer }, now_ms)?;
+        }
+        if let Some(member) = replaced.filter(|it| !token.may_replace(it)) {
+            return Err(TokenRefusal::Permanent { id: id.to_owned(), name: member.name.clone() });
         }
         token.uses -= 1;
         Ok(())
@@ -201,6 +206,10 @@ pub enum TokenRefusal {
         names: String,
         name: String,
     },
+    #[error("join token {id} is ephemeral, and cannot replace node `{name}`, which is not")]
+    Permanent { id: String, name: String },
+    #[error("an admin has removed node {node}, so it does not join again by itself")]
+    Expelled { node: NodeId },
     /// The request came from outside the token's network.
     #[error("join token {id} is for machines in {allowed}, which does not include {from}")]
     Network {
@@ -244,6 +253,12 @@ impl Token {
         }
     }
 
+    /// Whether a machine with this token may replace `member`. Whoever has an autoscaler's image has its token.
+    #[must_use]
+    pub const fn may_replace(&self, member: &Member) -> bool {
+        member.is_ephemeral || !self.is_ephemeral
+    }
+
     /// Whether the token allows these roles. A director token allows all roles, because a director has the CA key and
     /// can issue any certificate.
     #[must_use]
@@ -261,7 +276,7 @@ fn describe_roles(roles: &BTreeSet<Role>) -> String {
 }
 
 /// Whether `pattern`, with `*` as a wildcard, matches all of `text`.
-fn matches_pattern(pattern: &str, text: &str) -> bool {
+pub(super) fn matches_pattern(pattern: &str, text: &str) -> bool {
     let Some((prefix, rest)) = pattern.split_once('*') else { return pattern == text };
     let Some(mut remaining) = text.strip_prefix(prefix) else { return false };
     let mut parts: Vec<&str> = rest.split('*').collect();
@@ -290,6 +305,7 @@ mod tests {
             names: "web-*".into(),
             from: Some("192.0.2.0/24".parse().unwrap()),
             author: "local/lvs-1".into(),
+            is_ephemeral: false,
         }
     }
 
@@ -324,6 +340,16 @@ mod tests {
         let (server, director) = (sample_token().roles, BTreeSet::from([Role::Director]));
         let from = Some(IpAddr::from([192, 0, 2, 9]));
         let bearer = Bearer { name: "web-1", roles: &server, from };
+        let grpc = ([192, 0, 2, 9], 7400).into();
+        let director = Member {
+            id: NodeId(1),
+            name: "web-1".into(),
+            roles: director,
+            addresses: Vec::new(),
+            grpc,
+            lease: grpc,
+            is_ephemeral: false,
+        };
         let refused = join_tokens.redeem("abcd", bearer, Some(&director), 0).unwrap_err();
         assert_matches!(refused, TokenRefusal::Roles { .. }, "{refused}");
         assert_eq!(join_tokens.token("abcd").unwrap().uses, 2, "a refusal uses nothing up");

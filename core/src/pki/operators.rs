@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use super::pool_scope::PoolScope;
 use crate::model::keyword_enum;
 
 keyword_enum!(
@@ -35,6 +36,8 @@ pub struct Operator {
     /// The operator's name. Several certificates may share a name.
     pub name: String,
     pub role: OperatorRole,
+    /// If set, the role applies only to these pools, and the certificate itself is a viewer's.
+    pub pools: Option<PoolScope>,
     /// Fingerprint of the certificate's public key.
     pub key: [u8; 32],
     /// Time of issue in Unix milliseconds. A stored record may lack it.
@@ -54,7 +57,8 @@ impl Operator {
     /// Returns the entry of the audit log for issuing this certificate. It is stored, so its wording is fixed.
     #[must_use]
     pub fn audited_command(&self) -> String {
-        format!("operator create {} --role {}", self.name, self.role)
+        let pools = self.pools.as_ref().map_or_default(|pools| format!(" --pools {pools}"));
+        format!("operator create {} --role {}{pools}", self.name, self.role)
     }
 
     /// Returns the short ID that identifies the certificate in listings and for revocation.
@@ -153,6 +157,7 @@ mod tests {
             outgoing: false,
             ahead_by: None,
             start_ms: None,
+            pools: None,
         };
         let mut operators = Operators::default();
         for operator in
@@ -183,6 +188,7 @@ mod tests {
                 outgoing: false,
                 ahead_by: None,
                 start_ms: None,
+                pools: None,
             }
         };
         let mut operators: Operators = (1..1000).map(record).collect();

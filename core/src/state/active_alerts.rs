@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::State;
-use super::derive_events::{director_drain_event, holder_event};
+use super::derive_events::{director_drain_event, drain_event, holder_event};
 use super::route_reports::route_event_kind;
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
@@ -46,7 +46,9 @@ impl State {
             let is_member = self.member_by_name(director).is_some();
             alerts.extend(is_member.then(|| director_drain_event(director, Some(drain))));
         }
-        alerts.extend(reported.silent.iter().filter_map(|id| node_event(*id, Kind::NodeLost)));
+        let expendable = self.expendable_nodes();
+        let lost = reported.silent.iter().filter(|id| !expendable.contains(id));
+        alerts.extend(lost.filter_map(|id| node_event(*id, Kind::NodeLost)));
         alerts.extend(
             reported.differing.iter().filter_map(|id| node_event(*id, Kind::DirectorsDisagree)),
         );
@@ -94,11 +96,12 @@ impl State {
         }
         let unmatched = self.unmatched_places();
         let drains = self.drains().filter(|(place, _)| !unmatched.contains(place));
-        alerts.extend(drains.map(|(place, drain)| Event {
-            real_server: place.real_server(),
-            service: place.service.clone().unwrap_or_default(),
-            reason: drain.to_string(),
-            ..Event::new(Kind::Drained)
+        // A real server has one alert, however many authors have drained it.
+        let drains: BTreeMap<_, _> = drains.collect();
+        alerts.extend(drains.into_iter().map(|(place, drain)| Event {
+            author: String::new(),
+            message: String::new(),
+            ..drain_event(place, Some(drain))
         }));
         alerts
     }

@@ -109,9 +109,12 @@ impl State {
                 return self.update_pending_change(revision, update, unix_ms);
             }
             Command::Admit(candidate) => {
-                return Ok(Outcome::Admitted { id: self.admit_member(candidate) });
+                return Ok(Outcome::Admitted { id: self.admit_member(candidate, false) });
             }
             Command::Remove { name, vacates } => return self.remove_member_by_name(name, vacates),
+            Command::Forget { nodes, successor } => {
+                self.forget_members(&nodes, successor.as_deref());
+            }
             Command::Enrol(enrol) => return self.admit_with_token(enrol),
             Command::CreateToken { token, unix_ms } => {
                 if self.rules().evicts_tokens {
@@ -136,11 +139,9 @@ impl State {
             Command::SlowStart(shares) => self.slow_starts.advance(shares),
             Command::Discovered(discovered) => self.record_discovery_result(discovered),
             Command::EndRemovals(ended) => self.end_removals(&ended),
-            Command::Drain { places, drain } => {
-                self.update_drains_and_overrides(&places, |drains_and_overrides, events| {
-                    drains_and_overrides.set_drain(&places, drain.as_ref(), events);
-                });
-            }
+            Command::Drain { places, drain: Some(drain) } => self.start_drains(&places, &drain),
+            Command::Drain { places, drain: None } => self.end_drains(&places, None),
+            Command::Undrain { places, author } => self.end_drains(&places, Some(&author)),
             Command::Rebooted { places } => {
                 self.update_drains_and_overrides(&places, |drains_and_overrides, events| {
                     drains_and_overrides.end_reboot_drains(&places, events);
@@ -207,8 +208,11 @@ impl State {
                     self.history.active_document(),
                     unix_ms,
                 );
+                self.discard_events_of_expendable_nodes();
                 if self.follows_holder_silently() {
-                    self.events.discard_staged_default_holder();
+                    self.events.discard_staged_if(|it| {
+                        it.holder_set().is_some_and(|set| set.is_default())
+                    });
                 }
             }
         }

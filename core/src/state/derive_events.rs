@@ -30,6 +30,20 @@ pub(super) fn director_drain_event(director: &str, drain: Option<&Drain>) -> Eve
     }
 }
 
+/// Returns the event for the start of a `drain` of real servers, or for the end of their last one if that is `None`.
+pub(super) fn drain_event(place: &Place, drain: Option<&Drain>) -> Event {
+    let (author, message) = drain.map_or_default(|it| (it.author.clone(), it.message.clone()));
+    Event {
+        real_server: place.real_server(),
+        service: place.service.clone().unwrap_or_default(),
+        pool: place.pool.clone().unwrap_or_default(),
+        reason: drain.map_or_default(ToString::to_string),
+        author,
+        message,
+        ..Event::new(if drain.is_some() { Kind::Drained } else { Kind::Undrained })
+    }
+}
+
 /// An event about one real server of a pool.
 pub(super) fn server_event(
     kind: Kind,
@@ -207,27 +221,6 @@ impl Events {
             }
         };
         self.emit(event);
-    }
-
-    /// Emits a drain or undrain event for each place whose drain changes.
-    pub(super) fn emit_drain_events(
-        &mut self,
-        current: &BTreeMap<Place, Drain>,
-        places: &[Place],
-        drain: Option<&Drain>,
-    ) {
-        for place in places {
-            if current.get(place) == drain {
-                continue;
-            }
-            let kind = if drain.is_some() { Kind::Drained } else { Kind::Undrained };
-            let reason = drain.map_or_default(ToString::to_string);
-            let real_server = place.real_server();
-            let service = place.service.clone().unwrap_or_default();
-            let (author, message) =
-                drain.map_or_default(|it| (it.author.clone(), it.message.clone()));
-            self.emit(Event { real_server, service, reason, author, message, ..Event::new(kind) });
-        }
     }
 
     /// Emits events for pools that lost or regained their quorum, then logs all events of the entry proposed at

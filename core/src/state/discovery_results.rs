@@ -8,8 +8,11 @@ use super::derive_events::server_event;
 use super::event_log::AffectedPools;
 use super::{State, discovery_reported_health};
 use crate::command::{Discovered, SourceStatus};
-use crate::events::Kind;
+use crate::events::{Event, Kind};
 use crate::model::{Discovery, Document, Pool, PoolSource, RealServer};
+
+/// Maximum number of added real servers that an event names, and of removed ones.
+const MAX_NAMED_SERVERS: usize = 50;
 
 impl State {
     /// Stores a discovery result. Emits an event and updates the slow start of each real server whose health changed.
@@ -45,6 +48,11 @@ impl State {
         let previous = self.real_servers(pool).iter().map(RealServer::socket_addr);
         let removed: Vec<SocketAddr> = previous.filter(|it| !listed.contains(it)).collect();
         let maintenance_changes = self.maintenance_changes(pool, &discovered);
+        if self.rules().reports_discovered_servers
+            && let Some(event) = server_changes_event(self.discovered(&pool.name), &discovered)
+        {
+            self.events.emit(event);
+        }
         self.store_discovery_result(discovered);
         for (key, was_inactive) in maintenance_changes {
             self.update_slow_start(key, was_inactive);
@@ -137,11 +145,29 @@ impl State {
                     real_servers,
                     unhealthy: BTreeSet::new(),
                     unlisted,
+                    awaiting_vip: BTreeSet::new(),
                 };
                 self.discovered.insert(pool.name.clone(), kept);
             }
         }
     }
+}
+
+/// Returns the event for the real servers that `next` adds and removes. One that drains counts as removed.
+fn server_changes_event(last: Option<&Discovered>, next: &Discovered) -> Option<Event> {
+    let (before, after) = (last.map_or_default(Discovered::listed), next.listed());
+    let describe = |(verb, servers): (&str, BTreeSet<SocketAddr>)| {
+        let named = servers.iter().take(MAX_NAMED_SERVERS).map(ToString::to_string);
+        let mut text = format!("{verb} {}", Vec::from_iter(named).join(", "));
+        if servers.len() > MAX_NAMED_SERVERS {
+            text += &format!(" and {} more", servers.len() - MAX_NAMED_SERVERS);
+        }
+        (!servers.is_empty()).then_some(text)
+    };
+    let changes = [("added", &after - &before), ("removed", &before - &after)];
+    let reason = Vec::from_iter(changes.into_iter().filter_map(describe)).join("; ");
+    let pool = next.pool.clone();
+    (!reason.is_empty()).then(|| Event { pool, reason, ..Event::new(Kind::ServersChanged) })
 }
 
 fn addresses(servers: &[RealServer]) -> BTreeSet<SocketAddr> {

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::State;
+use super::derive_events::drain_event;
 use super::event_log::Events;
 use super::override_map::{Drains, Overrides};
 use crate::command::{Drain, Place, Verdict};
-use crate::model::{Document, NodeId, RealServer};
+use crate::model::{Document, Member, NodeId, RealServer};
 use crate::stored_text::is_rollback;
 
 /// All active drains and overrides.
@@ -18,41 +19,43 @@ pub(super) struct DrainsAndOverrides {
 }
 
 impl DrainsAndOverrides {
-    /// Drains `places`, or undrains them if `drain` is `None`. A reboot drain replaces an existing drain only to close
-    /// it.
-    pub(super) fn set_drain(
+    /// Drains `places`. The new drain replaces those for a reboot, and those for which `replaces` holds. A reboot drain
+    /// is added beside another one only to close it.
+    pub(super) fn add_drain(
         &mut self,
         places: &[Place],
-        drain: Option<&Drain>,
+        drain: &Drain,
+        replaces: impl Fn(&Drain) -> bool,
         events: &mut Events,
     ) {
-        let current = &self.drains.0;
-        match drain {
-            Some(drain) if drain.for_reboot && !drain.closed => {
-                let new = places.iter().filter(|place| !current.contains_key(place));
-                let new: Vec<Place> = new.cloned().collect();
-                events.emit_drain_events(current, &new, Some(drain));
-                self.drains.insert_missing(places, drain);
+        for place in places {
+            let drains = self.drains.0.entry(place.clone()).or_default();
+            let yields = drain.for_reboot && !drain.closed && !drains.is_empty();
+            if !yields && !drains.contains(drain) {
+                events.emit(drain_event(place, Some(drain)));
+                drains.retain(|old| !old.for_reboot && !replaces(old));
+                drains.push(drain.clone());
             }
-            Some(drain) => {
-                events.emit_drain_events(current, places, Some(drain));
-                self.drains.set(places, Some(drain));
-            }
-            None => {
-                events.emit_drain_events(current, &self.drains.covered_by(places), None);
-                self.drains.set(places, None);
-            }
+        }
+    }
+
+    /// Ends the drains for which `ends` holds. A target has an event once its last drain has ended.
+    pub(super) fn end_drains(
+        &mut self,
+        ends: impl Fn(&Place, &Drain) -> bool,
+        events: &mut Events,
+    ) {
+        for place in self.drains.remove_if(ends) {
+            events.emit(drain_event(&place, None));
         }
     }
 
     /// Ends the drains that a machine set for its reboot, because it is up again.
     pub(super) fn end_reboot_drains(&mut self, places: &[Place], events: &mut Events) {
-        let current = &self.drains.0;
-        let reboot_drained =
-            |place: &&Place| current.get(place).is_some_and(|drain| drain.for_reboot);
-        let reboot_drained: Vec<Place> = places.iter().filter(reboot_drained).cloned().collect();
-        events.emit_drain_events(current, &reboot_drained, None);
-        self.drains.remove_reboot_drains(places);
+        // The events have the order of `places`.
+        for place in places {
+            self.end_drains(|drained, drain| drained == place && drain.for_reboot, events);
+        }
     }
 
     /// Returns the targets of the overrides that expire at or before `unix_ms`.
@@ -70,26 +73,32 @@ impl DrainsAndOverrides {
 
     /// Removes the drains and overrides whose target is one of `places`, but not those with a narrower target.
     pub(super) fn remove_exactly(&mut self, places: &[Place], events: &mut Events) {
-        events.emit_drain_events(&self.drains.0, places, None);
         for place in places {
-            self.drains.0.remove(place);
+            if self.drains.0.remove(place).is_some() {
+                events.emit(drain_event(place, None));
+            }
             self.overrides.0.remove(place);
         }
     }
 
     /// Returns a real server's weight after drains and overrides. If `service` is `None`, per-service drains are
     /// ignored.
-    pub(super) fn weight(&self, real_server: &RealServer, service: Option<&str>) -> u32 {
-        match self.override_verdict(real_server) {
-            _ if self.drains.lookup(real_server, service).is_some() => 0,
+    pub(super) fn weight(
+        &self,
+        pool: &str,
+        real_server: &RealServer,
+        service: Option<&str>,
+    ) -> u32 {
+        match self.override_verdict(pool, real_server) {
+            _ if self.drains.lookup(pool, real_server, service).is_some() => 0,
             Some(Verdict::Weight(weight)) => weight,
             Some(Verdict::Up | Verdict::Down) | None => real_server.weight,
         }
     }
 
     /// Whether a real server is up. An up or down override takes precedence over `is_healthy`.
-    pub(super) fn is_up(&self, real_server: &RealServer, is_healthy: bool) -> bool {
-        match self.override_verdict(real_server) {
+    pub(super) fn is_up(&self, pool: &str, real_server: &RealServer, is_healthy: bool) -> bool {
+        match self.override_verdict(pool, real_server) {
             Some(Verdict::Up) => true,
             Some(Verdict::Down) => false,
             Some(Verdict::Weight(_)) | None => is_healthy,
@@ -99,22 +108,68 @@ impl DrainsAndOverrides {
     /// Whether a real server has weight 0 in all of `services`.
     pub(super) fn has_zero_weight<'a>(
         &self,
+        pool: &str,
         real_server: &RealServer,
         mut services: impl Iterator<Item = &'a str>,
     ) -> bool {
-        let is_zero = |service| self.weight(real_server, service) == 0;
+        let is_zero = |service| self.weight(pool, real_server, service) == 0;
         is_zero(None)
             || services
                 .next()
                 .is_some_and(|first| is_zero(Some(first)) && services.all(|it| is_zero(Some(it))))
     }
 
-    fn override_verdict(&self, real_server: &RealServer) -> Option<Verdict> {
-        self.overrides.lookup(real_server, None).map(|(_, entry)| entry.verdict)
+    fn override_verdict(&self, pool: &str, real_server: &RealServer) -> Option<Verdict> {
+        self.overrides.lookup(pool, real_server, None).map(|(_, entry)| entry.verdict)
     }
 }
 
 impl State {
+    /// Whether two authors count as one. Root is the same author on every director.
+    #[must_use]
+    pub fn is_same_author(&self, left: &str, right: &str) -> bool {
+        let is_root_on_director = |author: &str| {
+            let Some(name) = author.strip_prefix("local/") else { return false };
+            let former = || self.former_members.iter().rfind(|member| member.name == name);
+            self.member_by_name(name).or_else(former).is_some_and(Member::is_director)
+        };
+        left == right || (is_root_on_director(left) && is_root_on_director(right))
+    }
+
+    /// Whether an undrain by `author` ends `drain` without consent.
+    #[must_use]
+    pub fn may_undrain(&self, author: &str, drain: &Drain) -> bool {
+        drain.for_reboot || self.is_same_author(author, &drain.author)
+    }
+
+    /// Returns the authors of the current drains that count as `author`.
+    fn drain_authors_like(&self, author: &str) -> BTreeSet<String> {
+        let authors: BTreeSet<&str> = self.drains().map(|(_, it)| it.author.as_str()).collect();
+        let same = authors.into_iter().filter(|other| self.is_same_author(other, author));
+        same.map(str::to_owned).collect()
+    }
+
+    pub(super) fn start_drains(&mut self, places: &[Place], drain: &Drain) {
+        let keeps_others = self.rules().keeps_each_authors_drain;
+        let own = self.drain_authors_like(&drain.author);
+        let replaces = |old: &Drain| !keeps_others || own.contains(&old.author);
+        self.update_drains_and_overrides(places, |drains_and_overrides, events| {
+            drains_and_overrides.add_drain(places, drain, replaces, events);
+        });
+    }
+
+    /// Ends the drains that `places` cover. With an `author`, only that author's and those for a reboot.
+    pub(super) fn end_drains(&mut self, places: &[Place], author: Option<&str>) {
+        let own = author.map(|author| self.drain_authors_like(author));
+        let ends = |drained: &Place, drain: &Drain| {
+            places.iter().any(|place| place.covers(drained))
+                && own.as_ref().is_none_or(|own| drain.for_reboot || own.contains(&drain.author))
+        };
+        self.update_drains_and_overrides(places, |drains_and_overrides, events| {
+            drains_and_overrides.end_drains(ends, events);
+        });
+    }
+
     /// Returns the targets of the old drains and overrides that a change to `document` ends: those of the addresses
     /// that it adds and that no pool lists so far. They were meant for an earlier server.
     ///
@@ -153,7 +208,7 @@ impl State {
         for pool in &self.document().pools {
             for server in self.real_servers(pool) {
                 let applies = |place: &&Place| {
-                    place.has(server)
+                    place.has_in(&pool.name, server)
                         && place.service.as_ref().is_none_or(|it| self.uses_pool(it, &pool.name))
                 };
                 matched.extend(

@@ -11,8 +11,8 @@ use crate::model::{NodeId, SetName};
 /// Number of recent events that the event log keeps, of any kind.
 pub const MAX_EVENTS: usize = 1000;
 
-/// Number of older events that it keeps too. None of them follows from a health check, so a
-/// flapping real server cannot erase the record of failovers.
+/// Number of older events that it keeps too. Frequent kinds of events never take the place of rarer ones there, so
+/// neither a flapping real server nor an autoscaler can erase the record of failovers.
 const MAX_OLDER_EVENTS: usize = 1000;
 
 /// The log of recent events.
@@ -132,7 +132,7 @@ impl Events {
     /// Returns the number of the last retained event for which notifications are sent, or 0.
     #[must_use]
     pub fn last_notified(&self) -> u64 {
-        self.all().rfind(|event| !event.kind.is_about_suspect()).map_or(0, |event| event.number)
+        self.all().rfind(|event| event.kind.is_notified()).map_or(0, |event| event.number)
     }
 
     /// Returns the machine that was last reported to serve `group` during its trial. An empty name stands for nobody.
@@ -153,9 +153,9 @@ impl Events {
         self.staged.clear();
     }
 
-    /// Discards the current entry's events about the holder of the default failover set.
-    pub(super) fn discard_staged_default_holder(&mut self) {
-        self.staged.retain(|event| event.holder_set().is_none_or(|set| !set.is_default()));
+    /// Discards those of the current entry's events for which `is_unwanted` holds.
+    pub(super) fn discard_staged_if(&mut self, is_unwanted: impl Fn(&Event) -> bool) {
+        self.staged.retain(|event| !is_unwanted(event));
     }
 
     /// Stages an event of the entry that is being applied.
@@ -172,15 +172,26 @@ impl Events {
         for event in self.staged.drain(..) {
             self.reported.last += 1;
             if let Some(first_recent) = log.len().checked_sub(MAX_EVENTS) {
-                if !keeps_older_events || follows_from_health_check(log[first_recent].kind) {
+                let leaving = log[first_recent].kind;
+                let is_dropped = !keeps_older_events
+                    || follows_from_scaling(leaving)
+                    || (follows_from_health_check(leaving) && !follows_from_scaling(event.kind));
+                if is_dropped {
                     log.remove(first_recent);
                 } else if first_recent >= MAX_OLDER_EVENTS {
-                    log.pop_front();
+                    let mut older = log.range(..=first_recent);
+                    let frequent = older.position(|it| follows_from_health_check(it.kind));
+                    log.remove(frequent.unwrap_or(0));
                 }
             }
             log.push_back(Arc::new(Event { number: self.reported.last, unix_ms, ..event }));
         }
     }
+}
+
+/// Whether an autoscaler can cause any number of these events. The replicated state depends on this list.
+const fn follows_from_scaling(kind: Kind) -> bool {
+    matches!(kind, Kind::ServersChanged | Kind::NodeForgotten)
 }
 
 /// Whether one flapping real server can cause any number of these events. The replicated state depends on this list.
@@ -245,7 +256,9 @@ impl AffectedPools {
             | Command::Admit(_)
             | Command::Remove { .. }
             | Command::Enrol(_)
+            | Command::Forget { .. }
             | Command::Drain { .. }
+            | Command::Undrain { .. }
             | Command::Rebooted { .. }
             | Command::Merge(_)
             | Command::Override { .. }

@@ -109,9 +109,9 @@ impl<'a> HistoricalState<'a> {
         let health = self.health.get(pool).and_then(|servers| servers.get(&address));
         let check = |kind| health.filter(|it| it.kind == kind).map(|it| it.reason.clone());
         let forced_down =
-            self.overrides.lookup(server, None).filter(|(_, it)| it.verdict == Verdict::Down);
+            self.overrides.lookup(pool, server, None).filter(|(_, it)| it.verdict == Verdict::Down);
         let unready = node.and_then(|(name, node)| Some(format!("{name}: {}", node.unready?)));
-        let drain = self.drains.lookup(server, Some(service));
+        let drain = self.drains.lookup(pool, server, Some(service));
         let worst_first = [
             (ServerCondition::ForcedDown, forced_down.map(|(_, it)| it.to_string())),
             (ServerCondition::Down, unready.or_else(|| check(Kind::RealServerDown))),
@@ -339,7 +339,8 @@ fn health_by_pool<'a>(
 fn drained_place(event: &Event) -> Option<Place> {
     let place = parse_place(&event.real_server).filter(|_| event.kind == Kind::Drained)?;
     let service = Some(event.service.clone()).filter(|service| !service.is_empty());
-    Some(Place { service, ..place })
+    let pool = Some(event.pool.clone()).filter(|pool| !pool.is_empty());
+    Some(Place { service, pool, ..place })
 }
 
 /// Parses an address with or without a port.

@@ -62,7 +62,7 @@ impl State {
         if self.rules().waits_only_with_quorum {
             self.total_weight(pool, up) >= self.required_weight(pool)
         } else {
-            up.any(|server| self.weight_after_overrides(server, None) > 0)
+            up.any(|server| self.weight_after_overrides(&pool.name, server, None) > 0)
         }
     }
 
@@ -71,7 +71,7 @@ impl State {
         pool.new_servers == NewServers::Auto
             && self.rules().waits_only_with_quorum
             && self.health_fault(&pool.name, server.socket_addr()) == Some(&Unhealthy::Unprobed)
-            && self.drains_and_overrides.is_up(server, true)
+            && self.drains_and_overrides.is_up(&pool.name, server, true)
     }
 
     /// Whether `server` is one of the healthy `current` servers of `pool`, whose port changes to or from 0.

@@ -50,7 +50,10 @@ pub struct RecentChanges {
 pub(super) fn drain_or_override_targets(command: &Command) -> Option<(&[Place], bool)> {
     if let Command::Audited { command, .. } = command {
         drain_or_override_targets(command.as_deref()?)
-    } else if let Command::Drain { places, .. } | Command::Rebooted { places } = command {
+    } else if let Command::Drain { places, .. }
+    | Command::Undrain { places, .. }
+    | Command::Rebooted { places } = command
+    {
         Some((places, false))
     } else if let Command::Override { places, .. } = command {
         Some((places, true))
@@ -63,6 +66,7 @@ fn replace_targets(command: &mut Command, kept: Vec<Place>) {
     if let Command::Audited { command: Some(inner), .. } = command {
         replace_targets(inner, kept);
     } else if let Command::Drain { places, .. }
+    | Command::Undrain { places, .. }
     | Command::Rebooted { places }
     | Command::Override { places, .. } = command
     {

@@ -42,7 +42,7 @@ impl State {
                 .is_none_or(is_ready)
     }
 
-    pub(super) fn admit_member(&mut self, candidate: Candidate) -> NodeId {
+    pub(super) fn admit_member(&mut self, candidate: Candidate, is_ephemeral: bool) -> NodeId {
         let adopted =
             self.rules().adopts_serving_machines && self.already_receives_traffic(&candidate);
         let mut reported = BTreeSet::new();
@@ -64,7 +64,7 @@ impl State {
         self.next_node_id += 1;
         let Candidate { name, roles, addresses, grpc, lease } = candidate;
         Arc::make_mut(&mut self.members)
-            .insert(id, Member { id, name, roles, addresses, grpc, lease });
+            .insert(id, Member { id, name, roles, addresses, grpc, lease, is_ephemeral });
         self.record_addresses(id, reported);
         if adopted {
             self.readiness.insert(Readiness::adopted(id));
@@ -85,13 +85,14 @@ impl State {
 
     pub(super) fn admit_with_token(&mut self, enrol: Enrol) -> Result<Outcome, Rejection> {
         let Enrol { token, candidate, key, from, unix_ms } = enrol;
-        let replaced = self.member_by_name(&candidate.name).map(|member| member.roles.clone());
+        let replaced = self.member_by_name(&candidate.name).cloned();
         let bearer = Bearer { name: &candidate.name, roles: &candidate.roles, from };
         self.join_tokens.redeem(&token, bearer, replaced.as_ref(), unix_ms)?;
         if self.rules().records_shared_tokens {
             self.join_tokens.record_sharing(&token);
         }
-        let id = self.admit_member(candidate);
+        let is_ephemeral = self.join_tokens.token(&token).is_some_and(|it| it.is_ephemeral);
+        let id = self.admit_member(candidate, is_ephemeral);
         self.join_tokens.record_key(id, key);
         Ok(Outcome::Admitted { id })
     }
@@ -109,6 +110,9 @@ impl State {
             return Err(Rejection::LastVoter { name });
         }
         self.remove_member(member.id);
+        if member.is_ephemeral {
+            Arc::make_mut(&mut self.expelled_nodes).insert(member.id);
+        }
         self.adapt_policy_to_members();
         self.routes.drains.remove(&name);
         if vacates {
@@ -118,7 +122,7 @@ impl State {
     }
 
     /// Stops the traffic to a former member, although pools may still list it.
-    fn vacate_addresses(&mut self, member: &Member) {
+    pub(super) fn vacate_addresses(&mut self, member: &Member) {
         let places: Vec<_> = member.addresses.iter().copied().map(Place::all_ports).collect();
         self.drains_and_overrides.clear(&places);
         self.prune_slow_starts(&AffectedPools::All);
@@ -131,7 +135,7 @@ impl State {
         self.prune_removed_addresses();
     }
 
-    fn remove_member(&mut self, id: NodeId) {
+    pub(super) fn remove_member(&mut self, id: NodeId) {
         self.down_directors.remove(&id);
         self.readiness.remove(id);
         self.record_addresses(id, BTreeSet::new());

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use crate::command::{Drain, Override, Place};
 use crate::model::RealServer;
 
-/// Drains or overrides, keyed by their target: an address with an optional port and service.
+/// Drains or overrides, keyed by their target: an address with an optional port, service and pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PlaceMap<T>(pub(super) BTreeMap<Place, T>);
 
-pub(super) type Drains = PlaceMap<Drain>;
+/// Each target has at least one drain, and at most one of each author, oldest first.
+pub(super) type Drains = PlaceMap<Vec<Drain>>;
 
 pub(super) type Overrides = PlaceMap<Override>;
 
@@ -20,19 +21,21 @@ impl<T> Default for PlaceMap<T> {
 }
 
 impl<T: Clone> PlaceMap<T> {
-    /// Returns the most specific entry that matches a real server. If `service` is `None`, per-service entries are
-    /// ignored.
+    /// Returns the most specific entry that matches a real server of `pool`. If `service` is `None`, per-service
+    /// entries are ignored. An entry for all pools takes precedence, so that a team cannot undo it.
     pub(super) fn lookup(
         &self,
+        pool: &str,
         real_server: &RealServer,
         service: Option<&str>,
     ) -> Option<(&Place, &T)> {
-        self.matching(real_server, service).last()
+        self.matching(pool, real_server, service).max_by_key(|(place, _)| place.pool.is_none())
     }
 
-    /// Returns the entries that match a real server, the most specific one last.
+    /// Returns the entries that match a real server of `pool`, the most specific one last.
     pub(super) fn matching(
         &self,
+        pool: &str,
         real_server: &RealServer,
         service: Option<&str>,
     ) -> impl Iterator<Item = (&Place, &T)> {
@@ -40,7 +43,7 @@ impl<T: Clone> PlaceMap<T> {
         let same_address =
             same_address.take_while(move |(place, _)| place.address == real_server.address);
         same_address.filter(move |(place, _)| {
-            place.has(real_server)
+            place.has_in(pool, real_server)
                 && (place.service.is_none() || place.service.as_deref() == service)
         })
     }
@@ -56,26 +59,30 @@ impl<T: Clone> PlaceMap<T> {
             }
         }
     }
+}
 
-    /// Returns the keys that match only real servers that one of `places` also matches.
-    pub(super) fn covered_by(&self, places: &[Place]) -> Vec<Place> {
-        let covered =
-            self.0.keys().filter(|covered| places.iter().any(|place| place.covers(covered)));
-        covered.cloned().collect()
+impl FromIterator<(Place, Drain)> for Drains {
+    fn from_iter<I: IntoIterator<Item = (Place, Drain)>>(drains: I) -> Self {
+        let mut all = Self::default();
+        for (place, drain) in drains {
+            all.0.entry(place).or_default().push(drain);
+        }
+        all
     }
 }
 
 impl Drains {
-    /// Adds `drain` for each target in `places` that has none yet.
-    pub(super) fn insert_missing(&mut self, places: &[Place], drain: &Drain) {
-        for place in places {
-            self.0.entry(place.clone()).or_insert_with(|| drain.clone());
-        }
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Place, &Drain)> {
+        self.0.iter().flat_map(|(place, drains)| drains.iter().map(move |drain| (place, drain)))
     }
 
-    /// Removes the reboot drains of `places`.
-    pub(super) fn remove_reboot_drains(&mut self, places: &[Place]) {
-        self.0.retain(|place, drain| !(drain.for_reboot && places.contains(place)));
+    /// Removes the drains for which `ends` holds. Returns the targets that are no longer drained.
+    pub(super) fn remove_if(&mut self, ends: impl Fn(&Place, &Drain) -> bool) -> Vec<Place> {
+        let emptied = self.0.extract_if(.., |place, drains| {
+            drains.retain(|drain| !ends(place, drain));
+            drains.is_empty()
+        });
+        emptied.map(|(place, _)| place).collect()
     }
 
     /// Removes the drains of services that no longer exist.
@@ -97,7 +104,7 @@ mod tests {
 
     fn place(last: u8, port: Option<u16>, service: Option<&str>) -> Place {
         let service = service.map(ToOwned::to_owned);
-        Place { address: [192, 0, 2, last].into(), port, service }
+        Place { address: [192, 0, 2, last].into(), port, service, pool: None }
     }
 
     #[test]
@@ -121,12 +128,14 @@ mod tests {
             (vec![place(2, None, None), place(4, None, None)],      None,       None,       None),
         ];
         for (places, all, web, mail) in cases {
-            let mut drains = Drains::default();
+            let mut drains = PlaceMap::<Drain>::default();
             for (author_index, place) in places.iter().enumerate() {
                 drains.set(std::slice::from_ref(place), Some(&drain(&author_index.to_string())));
             }
             let author_index = |service| {
-                drains.lookup(&real_server, service).map(|(_, it)| it.author.parse().unwrap())
+                drains
+                    .lookup("web", &real_server, service)
+                    .map(|(_, it)| it.author.parse().unwrap())
             };
             assert_eq!(
                 [author_index(None), author_index(Some("web")), author_index(Some("mail"))],
@@ -137,7 +146,7 @@ mod tests {
             mail_undrained.set(&[place(3, None, Some("mail"))], None);
             assert_eq!(mail_undrained, drains, "nothing was said for that one");
             all_undrained.set(&[place(3, None, None)], None);
-            assert_eq!(all_undrained.lookup(&real_server, Some("web")), None, "{places:?}");
+            assert_eq!(all_undrained.lookup("web", &real_server, Some("web")), None, "{places:?}");
         }
     }
 
@@ -152,12 +161,12 @@ mod tests {
             for_reboot: false,
             closed: false,
         };
-        let mut drains = Drains::default();
+        let mut drains = PlaceMap::<Drain>::default();
         drains.set(&[place(3, Some(80)), place(4, None)], Some(&drain("new kernel")));
-        let drained = |drains: &Drains| {
+        let drained = |drains: &PlaceMap<Drain>| {
             let all =
                 [real_server(3, 80), real_server(3, 81), real_server(4, 80), real_server(5, 80)];
-            all.map(|real_server| drains.lookup(&real_server, None).is_some())
+            all.map(|real_server| drains.lookup("web", &real_server, None).is_some())
         };
         assert_eq!(drained(&drains), [true, false, true, false]);
         drains.set(&[place(4, Some(80))], None);
@@ -166,38 +175,5 @@ mod tests {
         assert_eq!(drained(&drains), [false; 4]);
         assert_eq!(drain("new kernel").to_string(), "drained by operator/ann: new kernel");
         assert_eq!(drain("").to_string(), "drained by operator/ann");
-    }
-
-    #[test]
-    fn removing_reboot_drains_keeps_other_drains() {
-        let place = |port| place(3, port, None);
-        let drain = |author: &str, for_reboot| Drain {
-            author: author.into(),
-            unix_ms: 1,
-            message: String::new(),
-            for_reboot,
-            closed: false,
-        };
-        let (reboot_drain, operator_drain) =
-            (drain("local/rs-1", true), drain("operator/ann", false));
-        #[rustfmt::skip]
-        let cases = [
-            // case                             drained before          drained during reboot   still drained
-            ("nobody else did",                 &[][..],                &[][..],                &[][..]),
-            ("it was drained before",           &[place(None)],         &[],                    &[place(None)]),
-            ("a port was",                      &[place(Some(80))],     &[],                    &[place(Some(80))]),
-            ("somebody drains it meanwhile",    &[],                    &[place(None)],         &[place(None)]),
-            ("a port of it",                    &[],                    &[place(Some(80))],     &[place(Some(80))]),
-        ];
-        for (case, before, during, expected) in cases {
-            let mut drains = Drains::default();
-            drains.set(before, Some(&operator_drain));
-            drains.insert_missing(&[place(None)], &reboot_drain);
-            drains.set(during, Some(&operator_drain));
-            drains.remove_reboot_drains(&[place(None)]);
-            let remaining: Vec<Place> = drains.0.keys().cloned().collect();
-            assert_eq!(remaining, expected, "{case}");
-            assert!(drains.0.values().all(|drain| *drain == operator_drain), "{case}");
-        }
     }
 }

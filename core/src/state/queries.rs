@@ -170,29 +170,40 @@ impl State {
     #[must_use]
     pub fn drained(
         &self,
+        pool: &str,
         real_server: &RealServer,
         service: Option<&str>,
     ) -> Option<(&Place, &Drain)> {
         // A narrower drain does not undo a closed one.
-        let drains = self.drains_and_overrides.drains.matching(real_server, service);
-        drains.max_by_key(|(_, drain)| drain.closed)
+        self.drains_of(pool, real_server, service).max_by_key(|(_, drain)| drain.closed)
+    }
+
+    /// Returns every author's drains that apply to a real server of `pool`, the most specific one last.
+    pub(crate) fn drains_of(
+        &self,
+        pool: &str,
+        real_server: &RealServer,
+        service: Option<&str>,
+    ) -> impl Iterator<Item = (&Place, &Drain)> {
+        let matching = self.drains_and_overrides.drains.matching(pool, real_server, service);
+        matching.flat_map(|(place, drains)| drains.iter().map(move |drain| (place, drain)))
     }
 
     /// Returns all active drains, ordered by address.
     pub fn drains(&self) -> impl Iterator<Item = (&Place, &Drain)> {
-        self.drains_and_overrides.drains.0.iter()
+        self.drains_and_overrides.drains.iter()
     }
 
     /// Returns the override that applies to a real server.
     #[must_use]
-    pub fn overridden(&self, real_server: &RealServer) -> Option<&Override> {
-        self.drains_and_overrides.overrides.lookup(real_server, None).map(|(_, entry)| entry)
+    pub fn overridden(&self, pool: &str, real_server: &RealServer) -> Option<&Override> {
+        self.drains_and_overrides.overrides.lookup(pool, real_server, None).map(|(_, entry)| entry)
     }
 
     /// Returns the target of the override that applies to a real server. Removing the override must name this target.
     #[must_use]
-    pub fn overridden_at(&self, real_server: &RealServer) -> Option<&Place> {
-        self.drains_and_overrides.overrides.lookup(real_server, None).map(|(place, _)| place)
+    pub fn overridden_at(&self, pool: &str, real_server: &RealServer) -> Option<&Place> {
+        self.drains_and_overrides.overrides.lookup(pool, real_server, None).map(|(place, _)| place)
     }
 
     /// Returns all active overrides, ordered by address.

@@ -52,6 +52,10 @@ pub struct Rules {
     /// `no_quorum: adaptive` returns to the fallback after any entry that leaves too few members, such as a rejoin.
     pub(super) adapts_to_all_members: bool,
 
+    /// A drain replaces only its own author's.
+    pub(super) keeps_each_authors_drain: bool,
+    /// An event names the real servers that a discovery source has added and removed.
+    pub(super) reports_discovered_servers: bool,
     /// Snapshots store earlier revisions as deltas. A reader infers the cluster version from that.
     pub stores_deltas: bool,
 
@@ -85,6 +89,8 @@ impl Rules {
             waits_only_with_quorum: version >= 12,
             ignores_removed_servers: version >= 12,
             adapts_to_all_members: version >= 12,
+            keeps_each_authors_drain: version >= 12,
+            reports_discovered_servers: version >= 12,
             stores_deltas: version >= 3,
             stabilizes_hash_tables: version >= 11,
             defaults_to_viewer: version >= 11,

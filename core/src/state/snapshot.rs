@@ -26,6 +26,7 @@ impl State {
             members: self.members.values().cloned().collect(),
             former_members: self.former_members.iter().cloned().collect(),
             next_id: self.next_node_id,
+            expelled_nodes: (*self.expelled_nodes).clone(),
             reported_addresses: (*self.reported_addresses).clone(),
             down_directors: self.down_directors.iter().copied().collect(),
             readiness: self.readiness.iter().cloned().collect(),
@@ -36,7 +37,7 @@ impl State {
             discovered: self.discovered.values().cloned().collect(),
             removals: self.removals().cloned().collect(),
             removed_addresses: self.removed_addresses.0.iter().copied().collect(),
-            drains: self.drains_and_overrides.drains.0.clone().into_iter().collect(),
+            drains: self.drains().map(|(place, drain)| (place.clone(), drain.clone())).collect(),
             overrides: self.drains_and_overrides.overrides.0.clone().into_iter().collect(),
             pools_below_quorum: self.pools_below_quorum.0.iter().cloned().collect(),
             join_tokens: self.join_tokens.clone(),
@@ -68,6 +69,7 @@ impl State {
             inherits_full_forwarding: parts.inherits_full_forwarding,
             adaptive_policy: parts.adaptive_policy,
             next_node_id: parts.next_id.max(1),
+            expelled_nodes: Arc::new(parts.expelled_nodes),
             authorities: parts.authorities,
             lease_keys: parts.lease_keys,
             pending_change: parts.pending_change,
@@ -104,7 +106,7 @@ impl State {
             state.restore_discovery_result(discovered);
         }
         state.set_removals(parts.removals);
-        state.drains_and_overrides.drains = PlaceMap(parts.drains.into_iter().collect());
+        state.drains_and_overrides.drains = parts.drains.into_iter().collect();
         state.drains_and_overrides.overrides = PlaceMap(parts.overrides.into_iter().collect());
         state.join_tokens = parts.join_tokens;
         let key_holders = state.join_tokens.keys().map(|(id, _)| id);

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use super::adaptive_policy::AdaptivePolicy;
 use super::audit_log::AuditLog;
+use super::ephemeral_nodes::ExpelledNodes;
 use super::event_log::Events;
 use super::history::History;
 use super::idempotency::IdempotencyCache;
@@ -42,6 +43,7 @@ pub struct Parts {
     pub former_members: Vec<Member>,
     /// The ID for the next admitted node, which is greater than every ID assigned so far.
     pub next_id: u64,
+    pub expelled_nodes: ExpelledNodes,
     /// The addresses that members have reported besides their registered ones.
     pub reported_addresses: BTreeMap<NodeId, BTreeSet<IpAddr>>,
     /// The directors that are declared down, in ascending order.

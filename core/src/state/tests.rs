@@ -4,6 +4,7 @@ mod entry_scope;
 mod events;
 mod removals;
 mod replacement;
+mod shared_fleet;
 mod sources;
 mod state_at_time;
 
@@ -89,6 +90,7 @@ fn discovery_result(servers: &[u8], status: SourceStatus) -> Command {
         unhealthy: [].into(),
         unlisted: [].into(),
         inherited: [].into(),
+        awaiting_vip: BTreeSet::new(),
     })
 }
 
@@ -549,7 +551,7 @@ fn snapshot_restore_fails_on_invalid_members_but_not_on_reports_of_unknown_objec
         ("health of a stranger",        |p| p.health.push(HealthChange { pool: "other".into(), ..p.health[0].clone() })),
         ("a source for a listed pool",  |p| p.discovered.push(Discovered {
                                             pool: "web".into(), status: SourceStatus::Synced, real_servers: vec![], unhealthy: [].into(),
-                                            unlisted: [].into(), inherited: [].into() })),
+                                            unlisted: [].into(), inherited: [].into(), awaiting_vip: BTreeSet::new() })),
     ];
     for (case, corrupt) in cases {
         let mut parts = good.clone();
@@ -641,6 +643,7 @@ fn discovered_server_is_down_until_probed_and_survives_snapshot() {
             unhealthy: [].into(),
             unlisted: [].into(),
             inherited: [].into(),
+            awaiting_vip: BTreeSet::new(),
         })
     };
     fleet.apply_command(discover(&[3]));

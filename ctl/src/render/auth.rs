@@ -18,6 +18,9 @@ pub(crate) struct CommandAccess {
     pub(crate) allowed: bool,
     /// The only node for which the command is allowed. Empty if there is no such restriction.
     pub(crate) only: String,
+    /// The patterns of the only pools for which the command is allowed. Empty if there is no such restriction.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) pools: String,
 }
 
 fn displayed<S: serde::Serializer>(
@@ -28,10 +31,13 @@ fn displayed<S: serde::Serializer>(
 }
 
 impl CommandAccess {
-    /// Returns `yes`, `no` or `yes, only for NODE`.
+    /// Returns `yes`, `no`, or `yes` with its restriction.
     pub(crate) fn summary(&self) -> String {
         match (self.allowed, self.only.as_str()) {
             (false, _) => "no".to_owned(),
+            (true, "") if !self.pools.is_empty() => {
+                format!("yes, only in the pools {}", self.pools)
+            }
             (true, "") => "yes".to_owned(),
             (true, node) => format!("yes, only for {node}"),
         }
@@ -44,12 +50,14 @@ pub(crate) fn identity_table(identity: &WhoAmIResponse) -> String {
     let rows = [
         ("name", identity.name.as_str()),
         ("role", &identity.role),
+        ("pools", &identity.pools),
         ("fleet", &identity.fleet),
         ("from", from),
         ("until", &until),
         ("agent", &identity.node),
     ];
-    rows.map(|(label, value)| format!("{label:<7}{value}\n")).concat()
+    let rows = rows.into_iter().filter(|row| *row != ("pools", ""));
+    rows.map(|(label, value)| format!("{label:<7}{value}\n")).collect()
 }
 
 pub(crate) fn access_table(answers: &[CommandAccess]) -> String {
@@ -74,6 +82,7 @@ mod tests {
             end_unix_ms: 1_709_210_096_000,
             node: "lvs-1".into(),
             permissions: vec![],
+            pools: String::new(),
         };
         insta::assert_snapshot!(identity_table(&identity), @r"
         name   operator/ada

@@ -7,7 +7,8 @@ use super::{format_columns, time};
 
 pub(crate) fn render_table(operators: &[Operator]) -> String {
     let row = |operator: &Operator| {
-        let Operator { id, name, role, end_unix_ms, author, outgoing } = operator.clone();
+        let Operator { id, name, role, end_unix_ms, author, outgoing, pools } = operator.clone();
+        let role = if pools.is_empty() { role } else { format!("{role} of {pools}") };
         let end = if outgoing { "when the CA rotation ends".to_owned() } else { time(end_unix_ms) };
         [name, role, end, author, id]
     };

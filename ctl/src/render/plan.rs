@@ -53,7 +53,8 @@ pub(crate) fn render_plan(
         text += &format!("  {}\n", painter.paint(tone, &format!("{sign} {change}")));
     }
     text += &super::pools::drain_notes(&response.draining);
-    let is_harmless = outages.is_empty() && gaps.is_empty() && unpredictable.is_empty();
+    let is_harmless =
+        [outages, gaps, unpredictable, &response.pool_switches].iter().all(|it| it.is_empty());
     text.extend(response.tried.as_ref().map(|report| format!("\n{}", render_try_results(report))));
     text += &format!("\n{}", render_client_effects(response, painter));
     let idle_text =
@@ -83,6 +84,7 @@ fn render_client_effects(response: &PlanResponse, painter: Painter) -> String {
         1 => lines.push("  the outage above\n".to_owned()),
         count => lines.push(format!("  the {count} outages above\n")),
     }
+    lines.extend(response.pool_switches.iter().map(|it| line("cut", it)));
     lines.extend(gaps.iter().map(|it| line("gap", it)));
     lines.extend(unpredictable.iter().map(|it| line("cannot be predicted", it)));
     if lines.is_empty() {

@@ -168,9 +168,14 @@ fn real_server_row(real_server: &RealServerStatus) -> [String; 4] {
     [format!("  {address}"), format!("weight {weight}"), node.to_owned(), state]
 }
 
+fn in_pool(subject: String, pool: &str) -> String {
+    if pool.is_empty() { subject } else { format!("{subject} in pool {pool}") }
+}
+
 fn drain_table(drains: &[DrainStatus]) -> String {
     let row = |it: &DrainStatus| {
         let services = if it.service.is_empty() { "all" } else { &it.service }.to_owned();
+        let services = in_pool(services, &it.pool);
         let until = if it.for_reboot { "the machine is up again" } else { "undrained" }.to_owned();
         let (since, message) = (time(it.unix_ms), it.message.replace('\n', " "));
         [it.what.clone(), services, it.author.clone(), since, until, message]
@@ -183,7 +188,13 @@ fn drain_table(drains: &[DrainStatus]) -> String {
 fn override_table(overrides: &[OverrideStatus]) -> String {
     let row = |it: &OverrideStatus| {
         let end = if it.end_unix_ms == 0 { "cleared".to_owned() } else { time(it.end_unix_ms) };
-        [it.what.clone(), it.verdict.clone(), it.author.clone(), end, it.message.replace('\n', " ")]
+        [
+            in_pool(it.what.clone(), &it.pool),
+            it.verdict.clone(),
+            it.author.clone(),
+            end,
+            it.message.replace('\n', " "),
+        ]
     };
     let rows: Vec<[String; 5]> = overrides.iter().map(row).collect();
     let headings = ["OVERRIDE", "SET TO", "BY", "UNTIL", ""].map(|it| (it, Left));

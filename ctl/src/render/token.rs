@@ -10,7 +10,7 @@ pub(crate) fn render_table(tokens: &[Token]) -> String {
     let row = |token: &Token| {
         [
             token.id.clone(),
-            token.roles.join(", "),
+            token.roles.join(", ") + if token.ephemeral { " (ephemeral)" } else { "" },
             token.uses.to_string(),
             time(token.end_unix_ms),
             or_dash(&token.names),
@@ -58,6 +58,7 @@ mod tests {
     fn token_table_and_join_command_are_rendered() {
         let token = Token {
             id: "aqcd2mzw".into(),
+            ephemeral: false,
             roles: vec!["director".into(), "realserver".into()],
             uses: 3,
             end_unix_ms: 1_767_225_599_000,

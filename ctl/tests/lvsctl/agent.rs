@@ -499,11 +499,12 @@ impl Control for MockAgent {
         &self,
         request: Request<v1::CreateTokenRequest>,
     ) -> Result<Response<v1::CreateTokenResponse>, Status> {
-        let v1::CreateTokenRequest { roles, uses, lifetime_ms, names, from } =
+        let v1::CreateTokenRequest { roles, uses, lifetime_ms, names, from, ephemeral } =
             request.get_ref().clone();
         let author = "local/lvs-1".to_owned();
         let token = v1::Token {
             id: "aqcd2mzw".into(),
+            ephemeral,
             roles,
             uses,
             end_unix_ms: lifetime_ms,
@@ -561,6 +562,7 @@ impl Control for MockAgent {
         request: Request<v1::WhoAmIRequest>,
     ) -> Result<Response<v1::WhoAmIResponse>, Status> {
         let permission = |call: &str, role: &str, allowed| v1::Permission {
+            pools: String::new(),
             call: call.into(),
             role: role.into(),
             allowed,

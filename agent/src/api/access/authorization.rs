@@ -12,6 +12,7 @@ use http::{HeaderMap, Request, Response, StatusCode};
 use lvsmesh_core::fleet::peer_identity::{Claim, Identified, KnownMembers, Mismatch};
 use lvsmesh_core::model::{self, NodeId};
 use lvsmesh_core::pki::operators::OperatorRole;
+use lvsmesh_core::pki::pool_scope::PoolScope;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
@@ -156,6 +157,13 @@ pub(crate) const RPCS: [Rpc; 80] = [
     Rpc { path: "/lvsmesh.internal.v1.Peer/CopyConnections",   access: Director,            span: None },
 ];
 
+/// The RPCs that a team's login may call besides a viewer's. Their handlers enforce [`Grant::pools`].
+const POOL_RPCS: [&str; 3] = [
+    "/lvsmesh.v1.Control/Drain",
+    "/lvsmesh.v1.Control/SetOverride",
+    "/lvsmesh.v1.Control/SyncPool",
+];
+
 /// Plain HTTP endpoints for Prometheus on the same port.
 const PROMETHEUS_ENDPOINTS: [Rpc; 2] = [
     Rpc { path: "/metrics", access: Role(Viewer), span: None },
@@ -242,12 +250,12 @@ impl Authorization {
             .chain(PROMETHEUS_ENDPOINTS)
             .find(|rpc| rpc.path == path)
             .ok_or_else(|| CallError::NoSuchCall { path: path.to_owned() })?;
-        let viewer_grant = Grant { role: Viewer, only: None };
+
         let fleet = match self {
             Self::Certificates { fleet } => fleet,
             Self::Anybody => {
                 call.identify_agent(rpc, view)?;
-                return Ok((Caller::Unverified, Grant { role: Admin, ..viewer_grant }, rpc));
+                return Ok((Caller::Unverified, Grant::of_role(Admin), rpc));
             }
             Self::Local { id, name, state } => {
                 return authorize_local(rpc, *id, name, &state.borrow().state)
@@ -256,7 +264,9 @@ impl Authorization {
         };
         let certificate = match certificate {
             Some(certificate) => certificate,
-            None if rpc.access == Anybody => return Ok((Caller::Stranger, viewer_grant, rpc)),
+            None if rpc.access == Anybody => {
+                return Ok((Caller::Stranger, Grant::of_role(Viewer), rpc));
+            }
             None => return Err(CallError::NoCertificate),
         };
         let peer = Peer::from_der(certificate).map_err(CallError::NoIdentity)?;
@@ -307,18 +317,38 @@ fn authorize_operator(
         return Err(CallError::Expired { peer: peer.clone() });
     }
     // With the built-in CA, a certificate's key is on record until it is revoked.
-    let find_record = || state.operators().of_key(&fingerprint_of(certificate)?);
-    if !state.join_tokens().are_unused() && find_record().is_none() {
+    let record = fingerprint_of(certificate).and_then(|key| state.operators().of_key(&key));
+    if !state.join_tokens().are_unused() && record.is_none() {
         return Err(CallError::Withdrawn { peer: peer.clone() });
+    }
+    if let Some(pools) = record.and_then(|it| it.pools.as_ref())
+        && let Some(result) = authorize_team(rpc, &peer.to_string(), pools)
+    {
+        return result;
     }
     let is_implied_admin = !state.rules().defaults_to_viewer && !names_role(certificate);
     let role = if is_implied_admin { Admin } else { role };
     match rpc.grant_for_role(role, None) {
         Ok(Some(grant)) => Ok(grant),
-        Ok(None) if rpc.access == Anybody => Ok(Grant { role, only: None }),
+        Ok(None) if rpc.access == Anybody => Ok(Grant::of_role(role)),
         Ok(None) => Err(CallError::Denied { path: rpc.path.to_owned(), peer: peer.clone() }),
         Err(needed) => Err(insufficient_role_error(peer.to_string(), role, needed, state)),
     }
+}
+
+/// Authorizes a login that is limited to `pools`. Returns `None` for agent-to-agent RPCs.
+fn authorize_team(rpc: Rpc, who: &str, pools: &PoolScope) -> Option<Result<Grant, CallError>> {
+    let (Role(needed) | RoleOrOwn(needed)) = rpc.access else { return None };
+    if needed == Viewer || POOL_RPCS.contains(&rpc.path) {
+        return Some(Ok(Grant { pools: Some(pools.clone()), ..Grant::of_role(Viewer) }));
+    }
+    Some(Err(CallError::Role {
+        who: format!("outside the pools {pools}, {who}"),
+        role: Viewer,
+        needed,
+        hint: "this login may only drain, override and push the real servers of its pools"
+            .to_owned(),
+    }))
 }
 
 /// Authorizes a node's agent, which may be forwarding another caller's request.
@@ -343,6 +373,16 @@ fn authorize_node(
     // With the built-in CA, operators connect to directors, so a role that a real server forwards is not trusted.
     let is_trusted_forwarder =
         state.join_tokens().are_unused() || member.is_some_and(Identified::is_director);
+    if let Some(ForwardedCaller { author, pools: Some(pools), .. }) = &forwarded_for
+        && let Some(result) = authorize_team(rpc, author, pools)
+    {
+        let may_forward = is_trusted_forwarder || rpc.access == Role(Viewer);
+        return if may_forward {
+            result
+        } else {
+            Err(CallError::NoOperator { peer: peer.clone() })
+        };
+    }
     let role = forwarded_for.as_ref().map_or(Viewer, |forwarded_for| forwarded_for.role);
     let (role, own_node) = match role {
         Viewer => (Viewer, member.map(|_| peer.name.as_str())),
@@ -350,8 +390,8 @@ fn authorize_node(
         Operator | Editor | Admin => (Viewer, None),
     };
     match (rpc.grant_for_role(role, own_node), forwarded_for) {
-        (Ok(grant), _) => Ok(grant.unwrap_or(Grant { role, only: None })),
-        (Err(needed), Some(ForwardedCaller { author, role })) if is_trusted_forwarder => {
+        (Ok(grant), _) => Ok(grant.unwrap_or(Grant::of_role(role))),
+        (Err(needed), Some(ForwardedCaller { author, role, .. })) if is_trusted_forwarder => {
             Err(insufficient_role_error(author, role, needed, state))
         }
         (Err(_), _) => Err(CallError::NoOperator { peer: peer.clone() }),
@@ -388,9 +428,11 @@ impl Rpc {
     ) -> Result<Option<Grant>, OperatorRole> {
         match (self.access, own_node) {
             (Role(needed) | RoleOrOwn(needed), _) if role >= needed => {
-                Ok(Some(Grant { role, only: None }))
+                Ok(Some(Grant::of_role(role)))
             }
-            (RoleOrOwn(_), Some(node)) => Ok(Some(Grant { role, only: Some(node.to_owned()) })),
+            (RoleOrOwn(_), Some(node)) => {
+                Ok(Some(Grant { only: Some(node.to_owned()), ..Grant::of_role(role) }))
+            }
             (Role(needed) | RoleOrOwn(needed), _) => Err(needed),
             (Member | Director | DirectorOrLeader | IdentifiedByMessage | Node | Anybody, _) => {
                 Ok(None)
@@ -399,17 +441,24 @@ impl Rpc {
     }
 }
 
-/// Lists the permissions on the `Control` service for a caller with `role` that may also act on `own_node`.
-pub(crate) fn permissions(role: OperatorRole, own_node: Option<&str>) -> Vec<v1::Permission> {
+/// Lists the permissions on the `Control` service for a caller with `role` that may also act on `own_node`, or on the
+/// real servers of `pools`.
+pub(crate) fn permissions(
+    role: OperatorRole,
+    own_node: Option<&str>,
+    pools: Option<&PoolScope>,
+) -> Vec<v1::Permission> {
     let permission = |rpc: Rpc| {
         let call = rpc.path.strip_prefix("/lvsmesh.v1.Control/")?;
         let (Role(needed) | RoleOrOwn(needed)) = rpc.access else { return None };
         let grant = rpc.grant_for_role(role, own_node).ok().flatten();
+        let pools = pools.filter(|_| POOL_RPCS.contains(&rpc.path));
         Some(v1::Permission {
             call: call.to_owned(),
             role: needed.to_string(),
-            allowed: grant.is_some(),
+            allowed: grant.is_some() || pools.is_some(),
             only: grant.and_then(|grant| grant.only).unwrap_or_default(),
+            pools: pools.map_or_default(ToString::to_string),
         })
     };
     RPCS.into_iter().filter_map(permission).collect()

@@ -7,8 +7,10 @@ use lvsmesh_core::error_chain::chain;
 use lvsmesh_core::model::text;
 use lvsmesh_core::pki::ca_rotation;
 use lvsmesh_core::pki::operators::{Operator, OperatorRole};
+use lvsmesh_core::pki::pool_scope::PoolScope;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::millis;
+use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::Request;
@@ -19,6 +21,7 @@ use crate::api::reads::read_desired_state;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::membership::cluster_version::require_feature;
 use crate::pki::handle::Pki;
 use crate::pki::issuer::{self, Issuer, Subject};
 use crate::pki::key_store::KeyStore;
@@ -30,6 +33,7 @@ const MAX_CERTIFICATE_LIFETIME: Duration = Duration::from_hours(366 * 24);
 struct CertificateRequest {
     name: String,
     role: OperatorRole,
+    pools: Option<PoolScope>,
     lifetime: Duration,
     signing_request: issuer::Request,
 }
@@ -37,7 +41,7 @@ struct CertificateRequest {
 impl CertificateRequest {
     fn parse(message: &v1::CreateOperatorRequest) -> Result<Self, CallError> {
         let invalid = |field, reason: String| CallError::Field { field, reason };
-        let v1::CreateOperatorRequest { name, role, lifetime_ms, request } = message;
+        let v1::CreateOperatorRequest { name, role, lifetime_ms, request, pools } = message;
         if !text::is_name(name) {
             let reason =
                 format!("invalid name `{name}`: expected 1 to 63 characters of a-z, 0-9 and `-`");
@@ -47,6 +51,12 @@ impl CertificateRequest {
             let roles = OperatorRole::ALL.map(OperatorRole::name).join(", ");
             invalid("role", format!("invalid role `{role}`: expected one of {roles}"))
         })?;
+        let pools = (!pools.is_empty()).then(|| pools.parse::<PoolScope>()).transpose();
+        let pools = pools.map_err(|error| invalid("pools", error.to_string()))?;
+        if pools.is_some() && role != OperatorRole::Operator {
+            let reason = format!("only the role `operator` can be limited to pools, not `{role}`");
+            return Err(invalid("pools", reason));
+        }
         let lifetime = Duration::from_millis(*lifetime_ms);
         if lifetime.is_zero() || lifetime > MAX_CERTIFICATE_LIFETIME {
             let reason = "a certificate lives for up to 366 days".to_owned();
@@ -54,7 +64,7 @@ impl CertificateRequest {
         }
         let signing_request =
             issuer::Request::read(request).map_err(|error| invalid("request", chain(&error)))?;
-        Ok(Self { name: name.clone(), role, lifetime, signing_request })
+        Ok(Self { name: name.clone(), role, pools, lifetime, signing_request })
     }
 }
 
@@ -66,6 +76,10 @@ pub(crate) async fn create_operator_certificate(
     let context = CallContext::for_non_idempotent_call(&request);
     let message = request.into_inner();
     let certificate_request = CertificateRequest::parse(&message)?;
+    // Before forwarding, because an older leader would ignore the limit.
+    if certificate_request.pools.is_some() {
+        require_feature(&pki.fleet.applied_state(), Feature::SHARED_FLEET, "pools")?;
+    }
     let on_leader = || async {
         let issuer = pki.issuer(keys).await?;
         issue_operator_certificate(&pki.fleet, &issuer, None, &certificate_request, &context).await
@@ -101,6 +115,7 @@ pub(crate) async fn renew_operator_certificate(
         role: current.role.to_string(),
         lifetime_ms: current.end_ms.saturating_sub(unix_ms()),
         request: request.to_vec(),
+        pools: String::new(),
     })?;
     let renewal = Some((to, current));
     let issued =
@@ -119,10 +134,12 @@ async fn issue_operator_certificate(
     context: &CallContext,
 ) -> Result<v1::CreateOperatorResponse, CallError> {
     let fleet_name = fleet.identity.fleet.clone();
-    let CertificateRequest { name, role, lifetime, signing_request } = certificate_request;
+    let CertificateRequest { name, role, pools, lifetime, signing_request } = certificate_request;
+    // Only the record grants more, so that whatever reads just the certificate errs on the safe side.
+    let certified_role = if pools.is_some() { OperatorRole::Viewer } else { *role };
     let subject = Subject { fleet: &fleet_name, name };
     let certificate = issuer
-        .sign_operator(signing_request, subject, *role, *lifetime)
+        .sign_operator(signing_request, subject, certified_role, *lifetime)
         .map_err(|error| CallError::Internal { doing: "sign", reason: chain(&error) })?;
     let unix_ms = unix_ms();
     let lifetime = millis(*lifetime);
@@ -136,6 +153,7 @@ async fn issue_operator_certificate(
         author: context.author.clone(),
         outgoing: false,
         ahead_by: renewal.map(|(ca, _)| ca),
+        pools: pools.clone(),
     };
     let description = operator.audited_command();
     let command = Command::AddOperator { operator: operator.clone(), unix_ms };
@@ -230,12 +248,17 @@ pub(crate) fn who_am_i(
     let effective_role = if can_forward { context.role } else { OperatorRole::Viewer };
     v1::WhoAmIResponse {
         name: context.author,
-        role: context.role.to_string(),
+        role: context.pools.as_ref().map_or(context.role, |_| OperatorRole::Operator).to_string(),
+        pools: context.pools.as_ref().map_or_default(ToString::to_string),
         fleet: fleet.identity.fleet.clone(),
         from: context.from.map_or_default(|address| address.to_string()),
         end_unix_ms: expiry_secs.map_or(0, |seconds| seconds.saturating_mul(1000)),
         node: fleet.identity.name.clone(),
-        permissions: permissions(effective_role, own_node),
+        permissions: permissions(
+            effective_role,
+            own_node,
+            context.pools.as_ref().filter(|_| can_forward),
+        ),
     }
 }
 
@@ -250,6 +273,7 @@ mod tests {
         let valid = || v1::CreateOperatorRequest {
             name: "ada".into(),
             role: "editor".into(),
+            pools: String::new(),
             lifetime_ms: 1000,
             request: issuer::Request::write(&KeyPair::generate().unwrap()).unwrap(),
         };

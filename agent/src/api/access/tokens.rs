@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use lvsmesh_core::command::{Command, Rejection};
 use lvsmesh_core::model::{Member, Role};
 use lvsmesh_core::pki::join_tokens::{Token, TokenRefusal};
+use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::Request;
@@ -15,6 +16,7 @@ use crate::api::reads::read_desired_state;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::membership::cluster_version::require_feature;
 use crate::pki::handle::Pki;
 use crate::pki::issuer::pin_of;
 use crate::pki::join_token::JoinToken;
@@ -34,6 +36,9 @@ pub(crate) async fn create_token(
     let context = CallContext::for_non_idempotent_call(&request);
     let message = request.into_inner();
     let template = parse_token_template(&message)?;
+    if template.is_ephemeral {
+        require_feature(&pki.fleet.applied_state(), Feature::SHARED_FLEET, "ephemeral")?;
+    }
     let on_leader = || async {
         let (token, join_token) =
             issue_token(&pki.fleet, keys, &context, &template, message.lifetime_ms).await?;
@@ -103,6 +108,7 @@ pub(crate) async fn issue_rejoin_token(
         uses: 1,
         lifetime_ms: 60_000,
         names: member.name.clone(),
+        ephemeral: member.is_ephemeral,
         ..v1::CreateTokenRequest::default()
     };
     let template = parse_token_template(&request)?;
@@ -132,6 +138,7 @@ fn read_ca_pin(keys: &KeyStore) -> Result<Pin, CallError> {
 fn describe_token(token: &Token) -> String {
     let role = match token.roles.contains(&Role::Director) {
         true => "a director",
+        false if token.is_ephemeral => "an ephemeral realserver",
         false => "a realserver",
     };
     let uses = if token.uses == 1 { "use" } else { "uses" };
@@ -155,6 +162,9 @@ fn parse_token_template(message: &v1::CreateTokenRequest) -> Result<Token, CallE
     }
     if roles.is_empty() {
         return invalid("roles", "at least one role is required".to_owned());
+    }
+    if message.ephemeral && roles.contains(&Role::Director) {
+        return invalid("ephemeral", "only real servers can be ephemeral".to_owned());
     }
     if message.uses == 0 {
         return invalid("uses", "the token must allow at least 1 use".to_owned());
@@ -189,6 +199,7 @@ fn parse_token_template(message: &v1::CreateTokenRequest) -> Result<Token, CallE
         names: message.names.clone(),
         from,
         author: String::new(),
+        is_ephemeral: message.ephemeral,
     })
 }
 
@@ -259,6 +270,7 @@ mod tests {
     #[test]
     fn invalid_token_request_error_names_the_field() {
         let valid = || v1::CreateTokenRequest {
+            ephemeral: false,
             roles: vec!["realserver".into()],
             uses: 1,
             lifetime_ms: 1000,

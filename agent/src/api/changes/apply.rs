@@ -170,11 +170,15 @@ pub(crate) async fn apply_on_leader(
         if within_ms.is_some() {
             refuse_rollback_into_trial(document, &state)?;
         }
+        if request.refuse_pending {
+            pending_change::refuse_other_authors_change(&state, context, &request.request_id)?;
+        }
         let cleared = state.places_cleared_by(document, &request.message);
         let draining =
             removal_drain::predict(&state, document, request.drain_ms, &request.message).await?;
         // The checks for dropped keys and trials, and the drains that end or start, hold only for this revision.
         let depends_on_revision = client_level < LEVEL
+            || request.refuse_pending
             || within_ms.is_some()
             || document.trial_groups().next().is_some()
             || !cleared.is_empty()

@@ -5,6 +5,7 @@ use std::time::Duration;
 use lvsmesh_core::command::{Command, ConfirmationUpdate, Outcome, Rejection, RemovalDrain};
 use lvsmesh_core::events::ROLLBACK_REQUESTED;
 use lvsmesh_core::model::text;
+use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::Request;
@@ -122,8 +123,9 @@ pub(crate) async fn roll_back_pending_change(
                 Ok(v1::RollBackPendingResponse { rolled_back: true, revision })
             }
             None | Some(Outcome::Rejected(Rejection::NotPending { .. })) => {
-                let revision = fleet.applied_state().revision();
-                Ok(v1::RollBackPendingResponse { rolled_back: false, revision })
+                let state = fleet.applied_state();
+                refuse_buried_revision(&state, message.revision)?;
+                Ok(v1::RollBackPendingResponse { rolled_back: false, revision: state.revision() })
             }
             Some(outcome) => Err(CallError::unexpected_outcome(&outcome)),
         }
@@ -133,6 +135,22 @@ pub(crate) async fn roll_back_pending_change(
             leader.roll_back_pending(request).await
         })
         .await
+}
+
+/// Fails if `revision` is unconfirmed but in force, because a newer pending change is based on it.
+fn refuse_buried_revision(state: &State, revision: u64) -> Result<(), CallError> {
+    let newest = state.revision();
+    match state.pending_change().filter(|it| it.back_to < revision && revision < newest) {
+        Some(pending) => Err(CallError::ChangePending {
+            what: format!(
+                "revision {revision} is still in force: revision {newest} by {} is based on it, and awaits \
+                 confirmation too",
+                pending.author
+            ),
+            hint: format!("`lvsctl rollback --pending {newest}` undoes both"),
+        }),
+        None => Ok(()),
+    }
 }
 
 /// Returns `None` if the revision does not await confirmation.

@@ -2,7 +2,7 @@
 
 use lvsmesh_core::change::auto_rollback::healthy_services_and_groups;
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection, UnconfirmedChange};
-use lvsmesh_core::model::DocumentDelta;
+use lvsmesh_core::model::{DocumentDelta, text};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 
@@ -58,6 +58,31 @@ pub(crate) async fn propose_tentative_change(
             }
             outcome => return outcome,
         }
+    }
+}
+
+/// Fails while another author's change awaits confirmation, unless the request repeats one that has succeeded.
+pub(super) fn refuse_other_authors_change(
+    state: &State,
+    context: &CallContext,
+    request_id: &str,
+) -> Result<(), CallError> {
+    let is_retry = state.idempotency_cache().get(&context.author, request_id).is_some();
+    match state.pending_change() {
+        Some(pending) if !is_retry && !state.is_same_author(&pending.author, &context.author) => {
+            Err(CallError::ChangePending {
+                what: format!(
+                    "revision {} by {} awaits confirmation until {}",
+                    state.revision(),
+                    pending.author,
+                    text::time(pending.end_ms())
+                ),
+                hint: "try again when it is confirmed or rolled back, or wait for that with a longer --timeout; \
+                       with --yes, both changes are confirmed or rolled back together"
+                    .to_owned(),
+            })
+        }
+        Some(_) | None => Ok(()),
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::change::outdated_file::undone_changes;
+use lvsmesh_core::change::pool_switch::cutting_switches;
 use lvsmesh_core::change::preview::{
     Findings, Impact, NeededDetails, ProjectedState, tried_client_effects,
 };
@@ -252,6 +253,7 @@ impl Change<'_> {
         needed.listeners &= try_with.is_some();
         needed.connections &= try_with.is_some();
         let confirms = state.revision_confirmed_by(&document).unwrap_or_default();
+        let pool_switches = document_jobs::compare(state, &document, cutting_switches).await;
         let level = highest_need(&document).map(|need| need.level);
         let raised_cluster_version = level.filter(|it| *it > state.cluster_version());
         let voters = fleet.raft.status.borrow().voters.clone();
@@ -275,6 +277,7 @@ impl Change<'_> {
             warnings: Vec::from_iter(uncompared),
             covers_all_keys: true,
             confirms,
+            pool_switches,
             draining,
             weakened_policy: weakened.map_or_default(|it| it.name().to_owned()),
             raised_cluster_version: raised_cluster_version.unwrap_or_default(),

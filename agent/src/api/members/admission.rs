@@ -3,12 +3,14 @@
 use std::net::IpAddr;
 use std::time::Instant;
 
-use lvsmesh_core::command::{Candidate, Command, Outcome};
-use lvsmesh_core::membership::{JoinMode, may_replace};
+use lvsmesh_core::command::{Candidate, Command, Outcome, Rejection};
+use lvsmesh_core::fleet::peer_identity::Identified;
+use lvsmesh_core::membership::{JoinMode, may_replace, predecessors};
 use lvsmesh_core::model::{Member, NodeId, Role};
-use lvsmesh_core::pki::join_tokens::Token;
+use lvsmesh_core::pki::join_tokens::{Token, TokenRefusal};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::{self as wire, JoinResponse};
+use tonic::Request;
 
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
@@ -24,6 +26,14 @@ pub(crate) struct Admission<'a> {
     pub(crate) token: Option<&'a Token>,
     /// Source address of the request, if known.
     pub(crate) from: Option<IpAddr>,
+    /// Whether that address is credible: see [`is_source_trusted`].
+    pub(crate) is_source_trusted: bool,
+}
+
+/// Whether this node has seen the source address of a join itself, or has it from a director. A real server that
+/// forwards a join could name any address.
+pub(crate) fn is_source_trusted<T>(request: &Request<T>) -> bool {
+    request.extensions().get::<Identified>().is_none_or(|forwarder| forwarder.is_director())
 }
 
 /// Converts the flags of a join request.
@@ -88,10 +98,9 @@ impl Admission<'_> {
         let Candidate { name, grpc, .. } = self.candidate;
         let _name_lock = joins.lock_name(name).await;
         self.check_address(fleet).await?;
+        let mut warnings = self.forget_predecessors(fleet).await?;
         let replaced = fleet.applied_state().member_by_name(name).cloned();
-        let replacement = replaced.as_ref().map(|Member { id, grpc, .. }| {
-            format!("this machine has replaced node {name} (ID {id}, {grpc})")
-        });
+        let replacement = replaced.as_ref().map(replacement_warning);
         let outcome = match replaced {
             None => fleet.leader.propose(command).await?,
             Some(member) => {
@@ -108,8 +117,44 @@ impl Admission<'_> {
         // The next join under this name must see the new member.
         let mut state = fleet.raft.state.clone();
         let is_applied = state.wait_for(|applied| applied.state.next_id() > id).await.is_ok();
-        let warnings = replacement.into_iter().chain(missing_vote_warning(fleet, id)).collect();
+        warnings.extend(replacement.into_iter().chain(missing_vote_warning(fleet, id)));
         if is_applied { Ok((id, warnings)) } else { Err(CallError::Stopping) }
+    }
+
+    /// Removes the stopped real servers whose address the candidate has, because they would hide it from the pools.
+    /// Returns a warning for each that was not expected to disappear.
+    async fn forget_predecessors(&self, fleet: &FleetHandle) -> Result<Vec<String>, CallError> {
+        let Some(from) = self.from.filter(|_| self.is_source_trusted) else {
+            return Ok(Vec::new());
+        };
+        let (state, voters) = (fleet.applied_state(), fleet.raft.status.borrow().voters.clone());
+        let mut stopped = Vec::new();
+        for member in predecessors(&state, &voters, self.candidate, from, self.mode, self.token) {
+            if !is_running(fleet, member).await {
+                stopped.push(member);
+            }
+        }
+        // A join that is refused for its name must remove nobody.
+        let name = &self.candidate.name;
+        let namesake = state.member_by_name(name).filter(|it| !stopped.contains(it));
+        if let Some(member) = namesake.filter(|_| !stopped.is_empty()) {
+            self.check_replacement(fleet, member).await?;
+        }
+        let mut warnings = Vec::new();
+        for member in stopped {
+            let command = Command::Forget { nodes: vec![member.id], successor: Some(name.clone()) };
+            if member.is_ephemeral {
+                // An autoscaler's joins would push everything else out of the audit log.
+                fleet.leader.propose(command).await?;
+            } else {
+                let context = CallContext { from: self.from, ..CallContext::for_node(name) };
+                fleet.propose_audited(&context, self.describe_replacement(member), command).await?;
+                warnings.push(replacement_warning(member));
+            }
+            let mut applied = fleet.raft.state.clone();
+            drop(applied.wait_for(|it| it.state.member(member.id).is_none()).await);
+        }
+        Ok(warnings)
     }
 
     /// Rejects the address of another running member, which a clone has in its `agent.toml`.
@@ -131,6 +176,11 @@ impl Admission<'_> {
         member: &Member,
     ) -> Result<(), CallError> {
         ensure_not_running(fleet, member).await?;
+        if let Some(token) = self.token.filter(|token| !token.may_replace(member)) {
+            let refusal =
+                TokenRefusal::Permanent { id: token.id.clone(), name: member.name.clone() };
+            return Err(Rejection::Token(refusal).into());
+        }
         match may_replace(member, self.candidate, self.mode, self.token) {
             true => Ok(()),
             false => Err(CallError::ReplacementRefused {
@@ -140,12 +190,17 @@ impl Admission<'_> {
         }
     }
 
-    fn describe_replacement(&self, Member { id, name, grpc, .. }: &Member) -> String {
+    fn describe_replacement(&self, Member { id, grpc, .. }: &Member) -> String {
+        let name = &self.candidate.name;
         let token = self
             .token
             .map_or_default(|token| format!(", with token {} of {}", token.id, token.author));
         format!("join {name}: {} replaces node {id} at {grpc}{token}", self.candidate.grpc)
     }
+}
+
+fn replacement_warning(Member { id, name, grpc, .. }: &Member) -> String {
+    format!("this machine has replaced node {name} (ID {id}, {grpc})")
 }
 
 /// Rejects a join under the name of a running member, which is more likely a duplicate host name than a wiped disk.

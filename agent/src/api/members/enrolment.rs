@@ -16,7 +16,9 @@ use lvsmesh_proto::internal::v1::{
 };
 use tonic::{Request, Response};
 
-use super::admission::{Admission, join_mode, refusal_for_lack_of_tracking, requested_candidate};
+use super::admission::{
+    Admission, is_source_trusted, join_mode, refusal_for_lack_of_tracking, requested_candidate,
+};
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::membership::join_tracker::JoinTracker;
@@ -38,13 +40,14 @@ pub(crate) async fn enrol_node(
     let context = CallContext::for_non_idempotent_call(&request);
     let is_forwarded = context.forwarded && caller.is_some_and(|caller| caller.speaks_for_others());
     let source = source_address(&request);
+    let is_source_trusted = is_source_trusted(&request);
     let mut message = request.into_inner();
     if !is_forwarded {
         message.from = source.map_or_default(|source| source.to_string());
     }
     let source = source.filter(|_| !is_forwarded);
     check_rate_limit(pki, source)?;
-    let admit = || admit_on_leader(pki, joins, keys, &message);
+    let admit = || admit_on_leader(pki, joins, keys, &message, is_source_trusted);
     let response = pki
         .fleet
         .leader
@@ -83,6 +86,7 @@ async fn admit_on_leader(
     joins: &JoinTracker,
     keys: &KeyStore,
     message: &EnrolRequest,
+    is_source_trusted: bool,
 ) -> Result<EnrolResponse, CallError> {
     if !pki.fleet.raft.status.borrow().settled {
         return Err(CallError::NotLeader);
@@ -90,6 +94,9 @@ async fn admit_on_leader(
     let issuer = pki.issuer(keys).await?;
     let state = pki.fleet.applied_state();
     let token = verify_token(state.join_tokens().token(&message.token), message)?;
+    if let Some(node) = message.former_id.map(NodeId).filter(|id| state.was_expelled(*id)) {
+        return Err(Rejection::Token(TokenRefusal::Expelled { node }).into());
+    }
     let candidate = requested_candidate(&state, message.candidate.as_ref(), message.inherits_roles);
     let candidate = parse_candidate(candidate, &token.roles)?;
     let _version_lock =
@@ -117,7 +124,8 @@ async fn admit_on_leader(
         unix_ms,
     });
     let mode = join_mode(message.automatic, message.replace);
-    let admission = Admission { candidate: &candidate, mode, token: Some(token), from };
+    let admission =
+        Admission { candidate: &candidate, mode, token: Some(token), from, is_source_trusted };
     let (id, warnings) = admission.commit(&pki.fleet, joins, command).await?;
     tracing::info!(%name, %id, token = message.token, from = message.from, "node admitted");
     let bundle = sign_node_certificate(pki, &issuer, &request, name, Some(id))?;

@@ -18,7 +18,7 @@ use super::service_macro::{ResponseFuture, ResponseStream, implement_service};
 use crate::api::access::ca;
 use crate::api::changes::{change_trace, dry_run, preview_details, try_change};
 use crate::api::members::admission::{
-    Admission, join_mode, refusal_for_lack_of_tracking, requested_candidate,
+    Admission, is_source_trusted, join_mode, refusal_for_lack_of_tracking, requested_candidate,
 };
 use crate::api::members::enrolment;
 use crate::api::members::real_server_readiness::ReadinessBatcher;
@@ -58,6 +58,7 @@ impl PeerService {
         // Not safe to retry: a second admission would assign another ID, leaving the first as a voter that never
         // starts.
         let context = CallContext::for_non_idempotent_call(&request);
+        let is_source_trusted = is_source_trusted(&request);
         let message = request.into_inner();
         let state = self.handles.fleet.applied_state();
         let candidate =
@@ -80,7 +81,7 @@ impl PeerService {
             ),
             Some(Caller::Certified(_) | Caller::Local(_) | Caller::Stranger) => {}
         }
-        let admit = || self.admit_on_leader(&candidate, &message, context.from);
+        let admit = || self.admit_on_leader(&candidate, &message, context.from, is_source_trusted);
         let call = self.handles.fleet.leader.call(&context, admit, async |channels, address| {
             let request = context.request(message.clone());
             channels.peer_client(address).join(request).await.map(Response::into_inner)
@@ -126,6 +127,7 @@ impl PeerService {
         candidate: &Candidate,
         message: &JoinRequest,
         from: Option<IpAddr>,
+        is_source_trusted: bool,
     ) -> Result<JoinResponse, CallError> {
         let (Handles { fleet, joins, .. }, name) = (&self.handles, &candidate.name);
         let _version_lock = fleet.check_joiner_feature_level(name, message.level).await?;
@@ -136,7 +138,7 @@ impl PeerService {
             return Ok(refusal);
         }
         let mode = join_mode(message.automatic, message.replace);
-        let admission = Admission { candidate, mode, token: None, from };
+        let admission = Admission { candidate, mode, token: None, from, is_source_trusted };
         let (id, warnings) =
             admission.commit(fleet, joins, Command::Admit(candidate.clone())).await?;
         tracing::info!(%name, %id, "node admitted");

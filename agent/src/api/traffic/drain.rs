@@ -1,5 +1,6 @@
 //! `lvsctl drain` and `undrain`. A drained real server gets no new connections, regardless of its weight.
 
+mod authors;
 mod close;
 mod undrain_outlook;
 
@@ -11,14 +12,16 @@ use lvsmesh_core::document::dh_zero_weight_warning;
 use lvsmesh_core::kernel_target;
 use lvsmesh_core::kernel_target::UndrainOutlook;
 use lvsmesh_core::kernel_target::copy_roles::missing_copy_reason;
-use lvsmesh_core::model::{Member, RealServer, Scheduler, VipIndex};
+use lvsmesh_core::model::{Member, RealServer, Scheduler, Service, VipIndex};
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
 use lvsmesh_core::vrrp::Master;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::last_server::Outages;
+use super::pool_limits::PoolSelection;
 use crate::api::changes::apply::validate_message_len;
 use crate::api::reads::explain_weights;
 use crate::fleet::calls::call_error::{CallError, require_member};
@@ -59,17 +62,22 @@ async fn execute_drain(
     if for_reboot || context.only.is_some() {
         omit_reported_addresses(&state, &request.what, &mut places);
     }
-    let selected = select_real_servers(&state, &places, request)?;
+    let v1::DrainRequest { what, pool, allow_unknown, .. } = request;
+    let selection = PoolSelection { what, pool, allow_unknown: *allow_unknown };
+    places = selection.limit(&state, context, places)?;
+    // Set if the request concerns only the caller's own drains.
+    let own = (state.allows(Feature::SHARED_FLEET) && !request.all_authors).then_some(author);
+    if request.undo && !for_reboot && own.is_some() {
+        authors::refuse_undrain_of_others(&state, context, what, &places)?;
+    }
+    let selected = select_real_servers(&state, &places, request, own)?;
     let mut response = v1::DrainResponse {
         closable: true,
         checked: request.undo && request.if_healthy,
-        changed: Some(begins_or_ends_drain(&state, &places, &selected, request)),
+        changed: Some(begins_or_ends_drain(&state, &places, &selected, request, own)),
         director: named_director(&state, &request.what, &places),
         real_servers: selected.iter().map(ToString::to_string).collect(),
-        services: kernel_target::service_keys_by_name(&state, &request.service)
-            .iter()
-            .map(Into::into)
-            .collect(),
+        services: affected_services(&state, &request.service, &places),
         ..v1::DrainResponse::default()
     };
     if request.close {
@@ -93,7 +101,9 @@ async fn execute_drain(
         }
         return Ok(response);
     }
-    if let Some(node) = &context.only {
+    if let Some(node) = context.only.as_ref().filter(|_| own.is_some() && !for_reboot) {
+        check_own_addresses(&state, node, &places)?;
+    } else if let Some(node) = &context.only {
         // Ending reboot drains needs no ownership check, because the state machine leaves other drains in place.
         let drains_by_others =
             if request.undo && !for_reboot { DrainsByOthers::Reject } else { DrainsByOthers::Skip };
@@ -106,14 +116,18 @@ async fn execute_drain(
         for_reboot,
         closed: !for_reboot && close::are_closed(&state, &places),
     });
-    let command = match request.undo && for_reboot {
-        true => Command::Rebooted { places: places.clone() },
-        false => Command::Drain { places: places.clone(), drain },
+    let command = match (drain, own) {
+        (None, _) if for_reboot => Command::Rebooted { places: places.clone() },
+        (None, Some(_)) => Command::Undrain { places: places.clone(), author: author.to_owned() },
+        (drain, _) => Command::Drain { places: places.clone(), drain },
     };
     let mut outages = None;
     if request.undo {
         let mut undrained = State::clone(&state);
         undrained.apply_locally(0, command.clone());
+        if !for_reboot {
+            response.remaining_drains = authors::drains_by_others(&undrained, author, &places);
+        }
         let mut outlook = UndrainOutlook::new(&undrained, &places);
         if request.if_healthy {
             undrain_outlook::recheck(&mut outlook, checks, context.deadline).await;
@@ -136,6 +150,10 @@ async fn execute_drain(
             return Ok(v1::DrainResponse { refused_outages, ..v1::DrainResponse::default() });
         }
         response.warnings.append(&mut outages.lines);
+        if own.is_some() && !for_reboot {
+            let others = authors::drains_by_others(&state, author, &places);
+            response.warnings.extend(others.iter().map(|it| format!("{it}; that drain stays too")));
+        }
         response.warnings.extend(drain_warnings(&state, &request.service, &selected));
         response.warnings.extend(foreign_master_warnings(fleet, &request.service, &selected).await);
     }
@@ -152,35 +170,61 @@ async fn execute_drain(
     Ok(response)
 }
 
-/// Whether the request begins or ends a drain. Making a drain for a reboot permanent counts as a new drain.
+/// Returns the IPVS services whose connections a wait for the drain counts. Empty stands for all.
+fn affected_services(state: &State, service: &str, places: &[Place]) -> Vec<v1::IpvsService> {
+    let document = state.document();
+    let uses_pool = |it: &&Service| {
+        let mut tiers = document.tiers(it);
+        tiers.any(|tier| places.iter().any(|place| place.pool.as_ref() == Some(&tier.name)))
+    };
+    let names = match service {
+        "" => document.services.iter().filter(uses_pool).map(|it| it.name.as_str()).collect(),
+        service => vec![service],
+    };
+    let keys = names.into_iter().flat_map(|name| kernel_target::service_keys_by_name(state, name));
+    keys.map(|key| (&key).into()).collect()
+}
+
+/// Whether the request begins or ends a drain. Making a drain for a reboot permanent counts as a new drain. With `own`,
+/// only that author's drains count.
 fn begins_or_ends_drain(
     state: &State,
     places: &[Place],
     selected: &BTreeSet<SocketAddr>,
     request: &v1::DrainRequest,
+    own: Option<&str>,
 ) -> bool {
     if request.undo {
-        return state.drains().any(|(place, drain)| ends_drain(request, places, place, drain));
+        return state.drains().any(|drain| ends_drain(state, request, places, own, drain));
     }
-    let is_drained = |target: &Place| {
-        let mut drains = state.drains();
-        drains.any(|(place, drain)| place == target && (request.for_reboot || !drain.for_reboot))
+    let counts = |drain: &Drain| {
+        request.for_reboot
+            || (!drain.for_reboot && own.is_none_or(|it| state.is_same_author(it, &drain.author)))
     };
+    let is_drained =
+        |target: &Place| state.drains().any(|(place, drain)| place == target && counts(drain));
     !selected.is_empty() && !places.iter().all(is_drained)
 }
 
 /// Whether an undrain of `targets` ends the `drain` of `place`.
-fn ends_drain(request: &v1::DrainRequest, targets: &[Place], place: &Place, drain: &Drain) -> bool {
-    match request.for_reboot {
-        true => drain.for_reboot && targets.contains(place),
-        false => targets.iter().any(|target| target.covers(place)),
+fn ends_drain(
+    state: &State,
+    request: &v1::DrainRequest,
+    targets: &[Place],
+    own: Option<&str>,
+    (place, drain): (&Place, &Drain),
+) -> bool {
+    if request.for_reboot {
+        return drain.for_reboot && targets.contains(place);
     }
+    targets.iter().any(|target| target.covers(place))
+        && own.is_none_or(|author| state.may_undrain(author, drain))
 }
 
 /// Describes the director `name`, whose addresses are `places`. Returns `None` if there is no such director.
 fn named_director(state: &State, name: &str, places: &[Place]) -> Option<v1::NamedDirector> {
     state.member_by_name(name).is_some_and(Member::is_director).then(|| v1::NamedDirector {
-        in_pool: !matching_real_servers(state, places, |_| true).is_empty(),
+        in_pool: !matching_real_servers(state, places, |_, _| true).is_empty(),
         drained: state.routes().drains.contains_key(name),
     })
 }
@@ -382,11 +426,12 @@ fn select_real_servers(
     state: &State,
     places: &[Place],
     request: &v1::DrainRequest,
+    own: Option<&str>,
 ) -> Result<BTreeSet<SocketAddr>, CallError> {
     let v1::DrainRequest { what, undo, for_reboot, service, .. } = request;
     if !undo {
         let selected = match service.as_str() {
-            "" => matching_real_servers(state, places, |_| true),
+            "" => matching_real_servers(state, places, |_, _| true),
             service => service_real_servers(state, places, service),
         };
         return match selected.is_empty() && !for_reboot && !request.allow_unknown {
@@ -398,31 +443,31 @@ fn select_real_servers(
             false => Ok(selected),
         };
     }
-    let is_ended = |place: &Place, drain: &Drain| ends_drain(request, places, place, drain);
+    let is_ended = |drain: &(&Place, &Drain)| ends_drain(state, request, places, own, *drain);
     let applies_to_service = |place: &Place| {
         service.is_empty() || place.service.as_ref().is_none_or(|other| other == service)
     };
-    let drains_of = |real_server: &RealServer| {
-        let real_server = *real_server;
-        state
-            .drains()
-            .filter(move |(place, _)| place.has(&real_server) && applies_to_service(place))
+    let drains_of = |pool: &str, real_server: &RealServer| -> Vec<(&Place, &Drain)> {
+        let applies = |place: &Place| place.has_in(pool, real_server) && applies_to_service(place);
+        state.drains().filter(|(place, _)| applies(place)).collect()
     };
-    let undrained = matching_real_servers(state, places, |real_server| {
-        drains_of(real_server).next().is_some()
-            && drains_of(real_server).all(|(place, drain)| is_ended(place, drain))
+    let undrained = matching_real_servers(state, places, |pool, real_server| {
+        let drains = drains_of(pool, real_server);
+        !drains.is_empty() && drains.iter().all(is_ended)
     });
-    // A drain that covers more than these places is not ended.
-    let remaining_drain = |real_server: &RealServer| {
-        drains_of(real_server)
-            .find(|(place, drain)| !is_ended(place, drain))
-            .map(|(place, _)| place.clone())
+    // A drain that covers more than these places is not ended. The response names those of other authors.
+    let ends_own = own.filter(|_| state.drains().any(|drain| is_ended(&drain)));
+    let is_obstacle = |drain: &(&Place, &Drain)| {
+        !is_ended(drain) && ends_own.is_none_or(|author| state.may_undrain(author, drain.1))
     };
-    let pools = state.document().pools.iter().flat_map(|pool| state.real_servers(pool));
-    let mut matching =
-        pools.filter(|real_server| places.iter().any(|place| place.has(real_server)));
-    match matching.find_map(remaining_drain) {
-        Some(place) if undrained.is_empty() && !for_reboot => Err(CallError::NotThere {
+    let mut drains = servers_at(state, places).flat_map(|(pool, server)| drains_of(pool, server));
+    match drains.find(is_obstacle).filter(|_| undrained.is_empty() && !for_reboot) {
+        Some((place, drain))
+            if place.pool.is_none() && places.iter().all(|it| it.pool.is_some()) =>
+        {
+            Err(CallError::DrainedByOthers { what: place.to_string(), drain: drain.to_string() })
+        }
+        Some((place, _)) => Err(CallError::NotThere {
             what: match (service.as_str(), &place.service) {
                 ("", _) | (_, Some(_)) => {
                     format!(
@@ -435,7 +480,7 @@ fn select_real_servers(
             },
             hint: format!("undrain it with `lvsctl undrain {place}`"),
         }),
-        Some(_) | None => Ok(undrained),
+        None => Ok(undrained),
     }
 }
 
@@ -445,7 +490,7 @@ fn service_real_servers(state: &State, places: &[Place], service: &str) -> BTree
         kernel_target::explain_weights(&state.as_if_trials_ended(), service).unwrap_or_default();
     let service_addresses: BTreeSet<SocketAddr> =
         pools.iter().flat_map(|pool| &pool.real_servers).map(|chain| chain.address).collect();
-    matching_real_servers(state, places, |real_server| {
+    matching_real_servers(state, places, |_, real_server| {
         service_addresses.contains(&real_server.socket_addr())
     })
 }
@@ -454,14 +499,20 @@ fn service_real_servers(state: &State, places: &[Place], service: &str) -> BTree
 pub(crate) fn matching_real_servers(
     state: &State,
     places: &[Place],
-    predicate: impl Fn(&RealServer) -> bool,
+    predicate: impl Fn(&str, &RealServer) -> bool,
 ) -> BTreeSet<SocketAddr> {
+    let matching = servers_at(state, places).filter(|(pool, server)| predicate(pool, server));
+    matching.map(|(_, server)| server.socket_addr()).collect()
+}
+
+/// Returns the real servers that match `places`, each with the name of its pool.
+fn servers_at<'a>(
+    state: &'a State,
+    places: &[Place],
+) -> impl Iterator<Item = (&'a str, &'a RealServer)> {
     let pools = state.document().pools.iter();
-    let is_match = |real_server: &&RealServer| {
-        places.iter().any(|place| place.has(real_server)) && predicate(real_server)
-    };
-    let all = pools.flat_map(|pool| state.real_servers(pool)).filter(is_match);
-    all.map(RealServer::socket_addr).collect()
+    let all = pools.flat_map(|pool| state.real_servers(pool).iter().map(|it| (&*pool.name, it)));
+    all.filter(|(pool, server)| places.iter().any(|place| place.has_in(pool, server)))
 }
 
 #[cfg(test)]

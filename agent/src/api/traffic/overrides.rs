@@ -13,6 +13,7 @@ use tonic::{Request, Response};
 
 use super::drain::{matching_real_servers, resolve_listed_target};
 use super::last_server::Outages;
+use super::pool_limits::PoolSelection;
 use crate::api::changes::apply::validate_message_len;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
@@ -45,9 +46,12 @@ async fn execute_override(
 ) -> Result<v1::SetOverrideResponse, CallError> {
     let state = fleet.serving.state();
     let what = &request.what;
-    let places = resolve_listed_target(&state, what)?;
-    let is_affected =
-        |real_server: &RealServer| verdict.is_some() || is_cleared(&state, &places, real_server);
+    let selection =
+        PoolSelection { what, pool: &request.pool, allow_unknown: request.allow_unknown };
+    let places = selection.limit(&state, context, resolve_listed_target(&state, what)?)?;
+    let is_affected = |pool: &str, real_server: &RealServer| {
+        verdict.is_some() || is_cleared(&state, &places, pool, real_server)
+    };
     let selected = matching_real_servers(&state, &places, is_affected);
     if selected.is_empty() && verdict.is_some() && !request.allow_unknown {
         return Err(CallError::UnknownRealServer { what: what.clone() });
@@ -77,7 +81,10 @@ async fn execute_override(
             state.overrides().filter(|(place, _)| places.iter().any(|it| it.covers(place)));
         real_servers.extend(cleared.map(|(place, _)| place.real_server()));
     }
-    let remaining_warning = wider_override_warning(&state, &places).filter(|_| verdict.is_none());
+    let remaining_warning = match verdict {
+        None => wider_override_warning(&state, &places),
+        Some(_) => prevailing_override_warning(&state, &places),
+    };
     let command = Command::Override { places, value: new_override };
     let outages = Outages::predict(fleet, context, &command, request.refuse_outage).await;
     if outages.is_refused {
@@ -95,8 +102,8 @@ async fn execute_override(
 }
 
 /// Whether clearing `targets` removes the override that applies to `real_server`.
-fn is_cleared(state: &State, targets: &[Place], real_server: &RealServer) -> bool {
-    let place = state.overridden_at(real_server);
+fn is_cleared(state: &State, targets: &[Place], pool: &str, real_server: &RealServer) -> bool {
+    let place = state.overridden_at(pool, real_server);
     place.is_some_and(|place| targets.iter().any(|target| target.covers(place)))
 }
 
@@ -107,6 +114,17 @@ fn wider_override_warning(state: &State, targets: &[Place]) -> Option<String> {
     Some(format!(
         "the override of {place} still applies; clear it with `lvsctl override {place} --clear`"
     ))
+}
+
+/// Returns a warning if an override for all pools takes precedence over a new one for a single pool.
+fn prevailing_override_warning(state: &State, targets: &[Place]) -> Option<String> {
+    let overlaps = |place: &Place, target: &Place| {
+        place.address == target.address && place.port.zip(target.port).is_none_or(|(a, b)| a == b)
+    };
+    let (place, prevailing) = state.overrides().find(|(place, _)| {
+        place.pool.is_none() && targets.iter().any(|it| it.pool.is_some() && overlaps(place, it))
+    })?;
+    Some(format!("an override of {place} for all pools takes precedence: {prevailing}"))
 }
 
 /// Validates the request and returns the weight or health state to force, or `None` to clear the override.
@@ -166,9 +184,9 @@ mod tests {
         let said =
             Some(Override { verdict: Verdict::Down, author, unix_ms: 1, message, end_ms: None });
         fleet.apply_command(Command::Override { places: address.to_vec(), value: said });
-        assert!(is_cleared(&fleet.state, &address, &real_server));
+        assert!(is_cleared(&fleet.state, &address, "web", &real_server));
         assert_eq!(wider_override_warning(&fleet.state, &address), None);
-        assert!(!is_cleared(&fleet.state, &port, &real_server));
+        assert!(!is_cleared(&fleet.state, &port, "web", &real_server));
         let warning = wider_override_warning(&fleet.state, &port).unwrap();
         assert!(warning.ends_with("`lvsctl override 192.168.3.3 --clear`"), "{warning}");
     }

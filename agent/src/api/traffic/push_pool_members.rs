@@ -64,6 +64,9 @@ pub(crate) async fn sync_pool(
     let Some(first) = messages.message().await? else {
         return Ok(futures_util::stream::empty().boxed());
     };
+    if !context.may_change_pool(&first.pool) {
+        return Err(context.out_of_scope_error(format!("`{}`", first.pool)).into());
+    }
     let pool = require_push_pool(&pools.fleet, &first.pool)?;
     let real_servers = parse_real_servers(&pool, &first)?;
     tracing::info!(%pool, author = context.author, "a SyncPool client connected");

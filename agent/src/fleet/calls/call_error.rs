@@ -20,7 +20,8 @@ use tonic::{Code, Status};
 use crate::fleet::membership::removal_detection::NonMember;
 use crate::tls::peer_identity::{Peer, PeerError};
 use crate::transport::trailers::{
-    NO_LOG, NO_MEMBER, NO_QUORUM, NOT_LEADER, TOKEN, UNCONFIRMED, UNCONFIRMED_YET, WRONG_NODE,
+    NO_LOG, NO_MEMBER, NO_QUORUM, NOT_LEADER, OTHER_AUTHOR, TOKEN, UNCONFIRMED, UNCONFIRMED_YET,
+    WRONG_NODE,
 };
 
 /// Error of a gRPC call.
@@ -87,6 +88,15 @@ pub enum CallError {
         /// Description of the drain, such as `drained by operator/ann: new disk`.
         drain: String,
     },
+    /// An undrain would end only other authors' drains.
+    #[error("{what} is {drains}")]
+    UndrainNeedsConsent { what: String, drains: String },
+    /// A team's login named something outside its pools.
+    #[error("{who} may change only the pools {pools}, which do not include {what}")]
+    OutOfScope { who: String, pools: String, what: String },
+    /// The request would confirm or depend on another change that awaits confirmation.
+    #[error("{what}")]
+    ChangePending { what: String, hint: String },
     /// Join tokens are unavailable because the fleet uses external certificates, or no TLS.
     #[error("this fleet does not use the built-in CA, so it has no join tokens")]
     NoAuthority,
@@ -324,6 +334,7 @@ impl CallError {
             | Self::Withdrawn { .. }
             | Self::NotOwn { .. }
             | Self::DrainedByOthers { .. }
+            | Self::OutOfScope { .. }
             | Self::UnknownKey { .. }
             | Self::NeedsToken
             | Self::Rejected(Rejection::Token(_)) => Code::PermissionDenied,
@@ -338,7 +349,7 @@ impl CallError {
             Self::Field { .. }
             | Self::Document { .. }
             | Self::Rejected(Rejection::OtherFleet { .. }) => Code::InvalidArgument,
-            Self::Rejected(Rejection::Stale { .. }) => Code::Aborted,
+            Self::Rejected(Rejection::Stale { .. }) | Self::ChangePending { .. } => Code::Aborted,
             Self::UnknownNode { .. }
             | Self::UnknownRealServer { .. }
             | Self::UnknownService { .. }
@@ -352,6 +363,7 @@ impl CallError {
                 | Rejection::NotPending { .. },
             ) => Code::NotFound,
             Self::Unfit { .. }
+            | Self::UndrainNeedsConsent { .. }
             | Self::Needed { .. }
             | Self::LastDirector { .. }
             | Self::Indispensable { .. }
@@ -507,6 +519,13 @@ impl CallError {
             Self::NotOwn { .. } | Self::DrainedByOthers { .. } => Some(
                 "run it as root on a director, or with an operator's certificate".to_owned(),
             ),
+            Self::UndrainNeedsConsent { .. } => {
+                Some("to end another author's drain, run `lvsctl undrain --yes`".to_owned())
+            }
+            Self::OutOfScope { .. } => {
+                Some("`lvsctl pool list` shows the real servers of each pool".to_owned())
+            }
+            Self::ChangePending { hint, .. } => Some(hint.clone()),
             Self::Role { hint, .. } => {
                 Some(format!("{hint}; `lvsctl auth can-i --list` shows your permissions"))
             }
@@ -546,6 +565,7 @@ impl CallError {
             Self::NoMember(_) | Self::Unidentified(_) => Some(NO_MEMBER),
             Self::NoLog { .. } => Some(NO_LOG),
             Self::Rejected(Rejection::Token(_)) => Some(TOKEN),
+            Self::UndrainNeedsConsent { .. } | Self::ChangePending { .. } => Some(OTHER_AUTHOR),
             Self::NoSuchCall { .. }
             | Self::NotDirector { .. }
             | Self::Expired { .. }
@@ -570,6 +590,7 @@ impl CallError {
             | Self::Role { .. }
             | Self::NotOwn { .. }
             | Self::DrainedByOthers { .. }
+            | Self::OutOfScope { .. }
             | Self::Field { .. }
             | Self::Document { .. }
             | Self::TooManyWatches { .. }

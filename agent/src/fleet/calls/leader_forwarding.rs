@@ -10,6 +10,7 @@ use http::HeaderMap;
 use lvsmesh_core::command::{Command, Outcome};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::pki::operators::OperatorRole;
+use lvsmesh_core::pki::pool_scope::PoolScope;
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::version;
 use tokio::time::Instant;
@@ -42,6 +43,8 @@ const FORWARDED_HEADER: &str = "lvsmesh-forwarded";
 const AUTHOR_HEADER: &str = "lvsmesh-author-bin";
 /// Header with the original caller's role.
 const ROLE_HEADER: &str = "lvsmesh-role";
+/// Header with the pools to which the original caller is limited.
+const POOLS_HEADER: &str = "lvsmesh-pools";
 /// Header with the original caller's IP address.
 const SOURCE_ADDRESS_HEADER: &str = "lvsmesh-from";
 
@@ -64,6 +67,8 @@ pub(crate) struct CallContext {
     pub from: Option<IpAddr>,
     /// If set, the name of the only node whose objects the call may affect.
     pub only: Option<String>,
+    /// If set, the only pools whose real servers the call may affect.
+    pub pools: Option<PoolScope>,
     /// Whether another agent forwarded the call.
     pub forwarded: bool,
     /// Whether the call is idempotent, and may therefore be retried after a broken connection. Otherwise a broken
@@ -87,7 +92,7 @@ impl CallContext {
     ) -> Self {
         let (caller, metadata) = (request.extensions().get::<Caller>(), request.metadata());
         let grant = request.extensions().get::<Grant>().cloned();
-        let grant = grant.unwrap_or(Grant { role: OperatorRole::Viewer, only: None });
+        let grant = grant.unwrap_or(Grant::of_role(OperatorRole::Viewer));
         let may_delegate = caller.is_none_or(Caller::speaks_for_others);
         let delegated_author = match &grant.only {
             // A call that is restricted to one node always originates on that node.
@@ -115,6 +120,7 @@ impl CallContext {
             role: grant.role,
             from: from.map(|from: IpAddr| from.to_canonical()),
             only: grant.only,
+            pools: grant.pools,
             forwarded,
             repeatable,
             is_preview: false,
@@ -143,12 +149,24 @@ impl CallContext {
             role: OperatorRole::Viewer,
             from: None,
             only: None,
+            pools: None,
             forwarded: false,
             repeatable: true,
             is_preview: false,
             level: Some(LEVEL),
             deadline: Instant::now() + DEFAULT_CALL_TIMEOUT,
         }
+    }
+
+    /// Whether the caller may change the real servers of `pool`, as far as its login's scope decides that.
+    pub(crate) fn may_change_pool(&self, pool: &str) -> bool {
+        self.pools.as_ref().is_none_or(|pools| pools.includes(pool))
+    }
+
+    /// Returns the error for a team's call that names `what`.
+    pub(crate) fn out_of_scope_error(&self, what: String) -> CallError {
+        let pools = self.pools.as_ref().map_or_default(ToString::to_string);
+        CallError::OutOfScope { who: self.author.clone(), pools, what }
     }
 
     /// Returns the error that ends the call. `is_unconfirmed` says whether an earlier attempt got no answer.
@@ -171,6 +189,9 @@ impl CallContext {
         metadata.insert(FORWARDED_HEADER, MetadataValue::from_static("1"));
         metadata.insert_bin(AUTHOR_HEADER, MetadataValue::from_bytes(self.author.as_bytes()));
         metadata.insert(ROLE_HEADER, MetadataValue::from_static(self.role.name()));
+        if let Some(pools) = self.pools.as_ref().and_then(|pools| pools.to_string().parse().ok()) {
+            metadata.insert(POOLS_HEADER, pools);
+        }
         if let Some(from) = self.from.and_then(|from| from.to_string().parse().ok()) {
             metadata.insert(SOURCE_ADDRESS_HEADER, from);
         }
@@ -187,6 +208,8 @@ pub(crate) struct ForwardedCaller {
     pub(crate) author: String,
     /// The caller's role. `Viewer` if only a later version knows it.
     pub(crate) role: OperatorRole,
+    /// Set for a team's login.
+    pub(crate) pools: Option<PoolScope>,
 }
 
 impl ForwardedCaller {
@@ -200,7 +223,12 @@ impl ForwardedCaller {
         let role = role.to_str().ok().and_then(OperatorRole::named).unwrap_or(OperatorRole::Viewer);
         let author =
             forwarded_author(&MetadataMap::from_headers(headers.clone())).unwrap_or_default();
-        Ok(Some(Self { author, role }))
+        let parse_pools = |value: &http::HeaderValue| {
+            let pools = value.to_str().ok().and_then(|text| text.parse().ok());
+            pools.ok_or_else(|| CallError::invalid_field(POOLS_HEADER, "expected pool patterns"))
+        };
+        let pools = headers.get(POOLS_HEADER).map(parse_pools).transpose()?;
+        Ok(Some(Self { author, role, pools }))
     }
 }
 
@@ -454,15 +482,18 @@ mod tests {
             (&Caller::Unverified,   &direct,    "",             "unknown (unverified)"),
             (&Caller::Unverified,   &forwarded, "root@x",       "operator/eve"),
         ];
-        let build_context =
-            |caller: &Caller, request: &Request<()>, claimed_author: &str, only: Option<&str>| {
-                let mut call = Request::new(());
-                *call.metadata_mut() = request.metadata().clone();
-                let grant = Grant { role: OperatorRole::Operator, only: only.map(str::to_owned) };
-                call.extensions_mut().insert(caller.clone());
-                call.extensions_mut().insert(grant);
-                CallContext::from_call(&call, claimed_author, false)
-            };
+        let build_context = |caller: &Caller,
+                             request: &Request<()>,
+                             claimed_author: &str,
+                             only: Option<&str>| {
+            let mut call = Request::new(());
+            *call.metadata_mut() = request.metadata().clone();
+            let grant =
+                Grant { only: only.map(str::to_owned), ..Grant::of_role(OperatorRole::Operator) };
+            call.extensions_mut().insert(caller.clone());
+            call.extensions_mut().insert(grant);
+            CallContext::from_call(&call, claimed_author, false)
+        };
         for (caller, request, claimed_author, author) in cases {
             let context = build_context(caller, request, claimed_author, None);
             assert_eq!(context.author, author, "{caller:?}");

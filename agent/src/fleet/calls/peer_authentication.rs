@@ -55,6 +55,7 @@ impl FleetHandle {
             Some(claimant) => claimant,
             None => {
                 let claimant = self.check_if_caller_is_clone(member, incarnation).await;
+                clones.retain_members(|node| state.member(node).is_some());
                 clones.record(id, incarnation, claimant, Instant::now());
                 claimant
             }

@@ -72,6 +72,11 @@ impl CloneDetector {
         }
     }
 
+    /// Drops the results of the nodes that have left the fleet.
+    pub(crate) fn retain_members(&self, is_member: impl Fn(NodeId) -> bool) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|node, _| is_member(*node));
+    }
+
     /// Returns the nodes whose clones have called recently, each with the address of the original.
     #[must_use]
     pub(crate) fn cloned_nodes(&self, now: Instant) -> BTreeMap<NodeId, SocketAddr> {

@@ -6,6 +6,7 @@ use lvsmesh_core::command::Command;
 use lvsmesh_core::document::feature_level::{Need, highest_need};
 use lvsmesh_core::model::Document;
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
 use lvsmesh_core::version::OLDEST;
 use tokio::sync::RwLockReadGuard;
 
@@ -14,6 +15,22 @@ use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::changes::audit::audit_entry;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::reports::node_status::NodeResponses;
+
+/// Fails unless the fleet may use `feature`, which the request's `field` asks for.
+pub(crate) fn require_feature(
+    state: &State,
+    feature: Feature,
+    field: &'static str,
+) -> Result<(), CallError> {
+    if state.allows(feature) {
+        return Ok(());
+    }
+    let reason = format!(
+        "it needs cluster version {}; upgrade every node, and run `lvsctl upgrade finalize`",
+        feature.level()
+    );
+    Err(CallError::Field { field, reason })
+}
 
 impl FleetHandle {
     /// Checks that every member supports the document's keys. Call it before forwarding the document, because a leader

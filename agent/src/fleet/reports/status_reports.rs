@@ -48,8 +48,12 @@ impl FleetHandle {
                 self.fetch_leader_reports().await
             };
             reports.remove(&self.identity.id.0);
-            let (known, missing): (Vec<Member>, Vec<Member>) =
+            let (known, mut missing): (Vec<Member>, Vec<Member>) =
                 reporting.into_iter().partition(|member| reports.contains_key(&member.id.0));
+            // A query of a terminated machine would only wait for its timeout.
+            let voters = self.raft.status.borrow().voters.clone();
+            let departed = self.applied_state().departed_nodes(&voters);
+            missing.retain(|member| !departed.contains(&member.id));
             let mut responses = self.query_nodes(missing).await;
             responses.extend(
                 known.iter().filter_map(|it| Some((it.id, Ok(reports.remove(&it.id.0)?.into())))),

@@ -127,7 +127,10 @@ fn alert_effects(kind: Kind) -> Vec<(Kind, AlertEffect)> {
         }
         Kind::HolderMissingEnded => resolves(Kind::HolderMissing),
         Kind::RealServerUp => resolves(Kind::RealServerDown),
-        Kind::RealServerSuspect | Kind::RealServerCleared => Vec::new(),
+        Kind::RealServerSuspect
+        | Kind::RealServerCleared
+        | Kind::ServersChanged
+        | Kind::NodeForgotten => Vec::new(),
         Kind::Undrained => resolves(Kind::Drained),
         Kind::DirectorUndrained => resolves(Kind::DirectorDrained),
         Kind::PoolBack => resolves(Kind::PoolShort),

@@ -110,7 +110,7 @@ pub fn simulate_failures(
             if !pool.checks.is_empty() {
                 let (pool, fault) = (pool.name.clone(), Some(DEAD_MACHINE_FAULT.into()));
                 down.push(HealthChange { pool, real_server, fault });
-            } else if state.drained(real, None).is_none() {
+            } else if state.drained(&pool.name, real, None).is_none() {
                 unnoticed.push(format!("{real_server} of pool {}", pool.name));
             }
         }

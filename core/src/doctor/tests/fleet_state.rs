@@ -98,6 +98,7 @@ fn issue(key: u8, start_day: Option<u64>, end_day: u64) -> Command {
         author: String::new(),
         outgoing: false,
         ahead_by: None,
+        pools: None,
     };
     Command::AddOperator { operator, unix_ms: 0 }
 }

@@ -34,6 +34,7 @@ fn director(number: u8) -> Member {
         addresses: vec![address],
         grpc: SocketAddr::new(address, 7400),
         lease: SocketAddr::new(address, 7401),
+        is_ephemeral: false,
     }
 }
 

@@ -21,6 +21,7 @@ fn faults_of_change(before: Vec<Vip>, after: Vec<Vip>) -> Vec<String> {
         addresses: vec![ip(1), ip(2)],
         grpc: SocketAddr::new(ip(3), 7400),
         lease: SocketAddr::new(ip(4), 7401),
+        is_ephemeral: false,
     };
     let [before, after] = [before, after].map(|vips| Document { vips, ..Document::default() });
     let faults = after.added_member_addresses(&before, std::iter::once(&member));

@@ -45,6 +45,7 @@ impl TestFleet {
             unhealthy,
             unlisted: [].into(),
             inherited: [].into(),
+            awaiting_vip: BTreeSet::new(),
         }));
     }
 

@@ -37,6 +37,7 @@ impl TestFleet {
             unhealthy: [].into(),
             unlisted: last_octets.iter().map(|it| real_server_at(*it, 0).socket_addr()).collect(),
             inherited: [].into(),
+            awaiting_vip: BTreeSet::new(),
         }));
     }
 

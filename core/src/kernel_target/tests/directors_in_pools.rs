@@ -107,6 +107,7 @@ fn standby_drops_its_table_while_discovery_lists_it() {
             unhealthy: [].into(),
             unlisted: [].into(),
             inherited: [].into(),
+            awaiting_vip: BTreeSet::new(),
         }));
         planner.update_holding(&Arc::new(fleet.state.clone()), &Holdings::default());
         assert_eq!(planner.plan().table.len(), service_count, "with .{second}");

@@ -271,6 +271,7 @@ impl TestFleet {
                     unhealthy: [].into(),
                     unlisted: [].into(),
                     inherited: [].into(),
+                    awaiting_vip: BTreeSet::new(),
                 }));
             }
             Event::Health(pool, server, up) | Event::Suspect(pool, server, up) => {

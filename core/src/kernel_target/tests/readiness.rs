@@ -64,6 +64,7 @@ fn real_server_keeps_its_other_services_when_it_leaves_a_discovered_pool() {
             unhealthy: [].into(),
             unlisted: [].into(),
             inherited: [].into(),
+            awaiting_vip: BTreeSet::new(),
         }));
     };
     discover(&mut fleet, vec![real_server_at(3, 1), real_server_at(7, 1)]);

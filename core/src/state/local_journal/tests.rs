@@ -245,6 +245,7 @@ fn merge_applies_only_net_effect_of_changes_whose_author_is_not_revoked() {
             outgoing: false,
             ahead_by: None,
             start_ms: None,
+            pools: None,
         };
         holder.commit(1, Command::AddOperator { operator, unix_ms: 1 });
     }

@@ -16,6 +16,7 @@ fn token(id: &str, uses: u32, end_ms: u64) -> Token {
         names: String::new(),
         from: None,
         author: "local/a".into(),
+        is_ephemeral: false,
     }
 }
 
@@ -150,6 +151,7 @@ fn operator_certificates_are_dropped_when_their_ca_is_retired() {
             outgoing: false,
             ahead_by: None,
             start_ms: None,
+            pools: None,
         },
         unix_ms: 0,
     };

@@ -68,6 +68,7 @@ fn any_command() -> impl Strategy<Value = Command> {
                         .collect(),
                     unlisted: [].into(),
                     inherited: [].into(),
+                    awaiting_vip: [].into(),
                 }),
             }
         },

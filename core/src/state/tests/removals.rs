@@ -273,7 +273,7 @@ fn server_whose_port_changes_to_0_and_back_is_not_removed_and_keeps_its_override
         change(&mut fleet, &document, None);
         let servers = fleet.state.real_servers(&fleet.state.document().pools[0]);
         let weights: Vec<u32> =
-            servers.iter().map(|it| fleet.state.weight_after_overrides(it, None)).collect();
+            servers.iter().map(|it| fleet.state.weight_after_overrides("web", it, None)).collect();
         assert_eq!((weights, fleet.state.overrides().count()), (vec![1, 5], 1));
     }
 }

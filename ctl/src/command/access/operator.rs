@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use lvsmesh_core::model::text::parse_duration;
+use lvsmesh_core::pki::pool_scope::PoolScope;
 use lvsmesh_core::time::millis;
 use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::control_client::ControlClient;
@@ -44,6 +45,10 @@ pub(crate) struct Create {
     #[arg(long, value_name = "ROLE", add = Names::OperatorRoles)]
     role: String,
 
+    /// With --role operator: allow only drains, overrides and pushes, and only in the pools that match one of these
+    /// patterns, such as 'shop-*,cart'.
+    #[arg(long, value_name = "PATTERN")]
+    pools: Option<PoolScope>,
     /// Validity, such as 8h or 30d.
     #[arg(long = "for", value_name = "DURATION", default_value = "30d", value_parser = parse_lifetime)]
     lifetime: Duration,
@@ -110,7 +115,8 @@ async fn create_operator(
     format: Format,
     args: Create,
 ) -> Result<Outcome, Failure> {
-    let Create { name, role, lifetime, file, pem } = args;
+    let Create { name, role, pools, lifetime, file, pem } = args;
+    let pools = pools.map_or_default(|pools| pools.to_string());
     let as_pem = pem.is_some();
     let file = pem.or(file).unwrap_or_else(|| PathBuf::from(format!("{name}.login")));
     let to_stdout = !as_pem && file == Path::new("-");
@@ -123,12 +129,22 @@ async fn create_operator(
         return Err(Failure::failed(format!("{display_path} already exists")).with_hint(hint));
     }
     let (key, csr) = generate_key()?;
-    let request =
-        v1::CreateOperatorRequest { name, role, lifetime_ms: millis(lifetime), request: csr };
+    let request = v1::CreateOperatorRequest {
+        name,
+        role,
+        lifetime_ms: millis(lifetime),
+        request: csr,
+        pools: pools.clone(),
+    };
     let response =
         client.call_mutating(Retry::Never, request, ControlClient::create_operator).await?;
     let login = login_file(&response, &key);
     let operator = response.operator.unwrap_or_default();
+    if operator.pools != pools {
+        // Its key is discarded, so nobody can use that certificate.
+        revoke_operator(client, format, operator.id).await?;
+        return Err(Failure::failed("cannot use --pools: an agent is older than 0.11.0"));
+    }
     let pem_files = [
         ("ca.pem", response.authority),
         ("cert.pem", response.certificate),

@@ -37,8 +37,12 @@ pub(crate) struct Create {
     #[arg(long, value_name = "ROLES", value_delimiter = ',', default_value = "realserver")]
     roles: Vec<String>,
 
-    /// How many machines may join with it.
+    /// For real servers that are expected to disappear, as under an autoscaler. The fleet forgets them by itself.
+    #[arg(long)]
+    ephemeral: bool,
+    /// How many machines may join with it. With --ephemeral, the default is 1000000.
     #[arg(long, value_name = "N", default_value_t = 1)]
+    #[arg(default_value_if("ephemeral", "true", "1000000"))]
     uses: u32,
 
     /// Validity, such as 1h or 7d.
@@ -65,6 +69,9 @@ fn parse_token_id(text: &str) -> Result<String, Infallible> {
 const DIRECTOR_NOTE: &str = "note: agent.toml is not replicated. Give a new director the [notify] section \
      of the others,\nand the [track] items that this command lacks.\n";
 
+const EPHEMERAL_NOTE: &str = "note: whoever has this token, or an image that contains it, can join a machine and \
+                              read the\ndocument with its secrets. Limit it with --from.\n";
+
 impl Token {
     pub(crate) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let (client, format) = (options.client()?, options.format());
@@ -77,13 +84,24 @@ impl Token {
 }
 
 async fn create_token(client: &Client, format: Format, args: Create) -> Result<Outcome, Failure> {
-    let Create { roles, uses, lifetime, name, from } = args;
-    let request =
-        v1::CreateTokenRequest { roles, uses, lifetime_ms: millis(lifetime), names: name, from };
+    let Create { roles, ephemeral, uses, lifetime, name, from } = args;
+    let request = v1::CreateTokenRequest {
+        roles,
+        uses,
+        lifetime_ms: millis(lifetime),
+        names: name,
+        from,
+        ephemeral,
+    };
     let response = client.call_mutating(Retry::Never, request, ControlClient::create_token).await?;
+    if let Some(token) = response.token.as_ref().filter(|it| ephemeral && !it.ephemeral) {
+        revoke_token(client, format, token.id.clone()).await?;
+        return Err(Failure::failed("cannot use --ephemeral: an agent is older than 0.11.0"));
+    }
     let text = format_output(format, &response, || render::token::join_command(&response))?;
     let is_for_director = response.token.iter().flat_map(|it| &it.roles).any(|it| it == "director");
-    let stderr = if is_for_director { DIRECTOR_NOTE.to_owned() } else { String::new() };
+    let notes = [(is_for_director, DIRECTOR_NOTE), (ephemeral, EPHEMERAL_NOTE)];
+    let stderr = notes.iter().filter(|(applies, _)| *applies).map(|(_, note)| *note).collect();
     Ok(Outcome { stderr, ..Outcome::success(text) })
 }
 

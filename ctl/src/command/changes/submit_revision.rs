@@ -3,6 +3,7 @@
 mod apply_request;
 mod confirmation;
 mod drain;
+mod other_authors;
 mod own_edit;
 mod removals;
 mod wait;
@@ -86,6 +87,10 @@ impl ChangeRequest {
         format: Format,
     ) -> Result<Outcome, Failure> {
         self.change_options.validate()?;
+        if let Some(failure) = self.wait_for_other_authors(client).await {
+            // The callers would retry an error with this exit code.
+            return Ok(Outcome::success(String::new()).with_failure(&failure));
+        }
         let drain_time = self.change_options.drain.filter(|time| !time.is_zero());
         match base {
             _ if drain_time.is_none() => {}

@@ -1,6 +1,7 @@
 //! `lvsctl events`.
 
 mod cursor;
+mod filter;
 
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use crate::options::Options;
 use crate::output::{Format, Outcome, format_output, to_json_line, write_stdout};
 use crate::render;
 use cursor::Cursor;
+use filter::{EventFilter, Subject};
 
 /// Delay before reconnecting after the event stream ends or fails.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
@@ -32,6 +34,8 @@ pub(crate) struct Events {
 
     #[command(flatten)]
     range: TimeRange,
+    #[command(flatten)]
+    subject: Subject,
 
     /// Include events that are not committed yet in JSON and YAML output, with the number 0. Tables always have them.
     #[arg(long)]
@@ -49,19 +53,22 @@ impl Events {
         // Scripts may rely on every event having a number.
         let include_uncommitted =
             self.uncommitted || matches!(format, Format::Table | Format::Wide);
-        let limit = if self.range.until.is_some() { 0 } else { self.limit };
+        let limit =
+            if self.range.until.is_some() || self.subject.is_set() { 0 } else { self.limit };
         let request = v1::ListEventsRequest { limit, include_uncommitted };
         let response = client.call(request, ControlClient::list_events).await?;
         let mut cursor = Cursor::new(self.range.since.unwrap_or(0));
         let mut events = cursor.advance(response.events);
-        events.retain(|event| self.range.contains(event.unix_ms));
+        let mut filter = EventFilter::new(&client, &self.subject, &events).await?;
+        events.retain(|event| filter.accepts(event) && self.range.contains(event.unix_ms));
         if self.limit > 0 {
             events = events.split_off(events.len().saturating_sub(self.limit as usize));
         }
         if self.watch {
             let format = options.watch_format()?;
             if print_events(&events, format)? {
-                follow_events(client.watching(), cursor, include_uncommitted, format).await?;
+                follow_events(client.watching(), cursor, filter, include_uncommitted, format)
+                    .await?;
             }
             return Ok(Outcome::success(String::new()));
         }
@@ -81,6 +88,7 @@ impl Events {
 async fn follow_events(
     client: Client,
     mut cursor: Cursor,
+    mut filter: EventFilter,
     include_uncommitted: bool,
     format: Format,
 ) -> Result<(), Failure> {
@@ -98,7 +106,9 @@ async fn follow_events(
                     if events.iter().any(|event| !event.uncommitted) {
                         notice.mark_current();
                     }
-                    if !print_events(&cursor.advance(events), format)? {
+                    let mut events = cursor.advance(events);
+                    events.retain(|event| filter.accepts(event));
+                    if !print_events(&events, format)? {
                         return Ok(());
                     }
                 }

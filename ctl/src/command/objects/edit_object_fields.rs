@@ -2,6 +2,7 @@
 
 mod default_ports;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use lvsmesh_common::text::{self, Text};
@@ -164,11 +165,21 @@ pub(crate) async fn merge_file(
     let (name, text) = manifest::read_text(path)?;
     let tree = text::yaml(&text).map_err(|fault| Failure::failed(fault.format_for_file(&name)))?;
     change_options.file = Some(manifest::FileOrigin::of(text.as_str()));
+    change_options.file_services = Some(service_names(&tree));
     let description = format!("services of {name}");
     submit_edit(options, change_options, &description, |document, version| {
         merge_objects(document, version, &tree, &name)
     })
     .await
+}
+
+fn service_names(file: &Value) -> BTreeSet<String> {
+    let mut file = file.clone();
+    list_mut(&mut file, SERVICE.list_key)
+        .iter()
+        .filter_map(object_name)
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Applies `change` to the current document and submits the result. Retries revision conflicts until `--timeout`.

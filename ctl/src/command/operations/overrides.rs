@@ -75,6 +75,7 @@ impl Override {
                 unverified_author: local_author(),
                 refuse_outage,
                 allow_unknown: false,
+                pool: String::new(),
             };
             client.call_mutating(Retry::Idempotent, request, ControlClient::set_override).await
         };

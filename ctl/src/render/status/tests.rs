@@ -112,6 +112,7 @@ fn healthy_status() -> StatusResponse {
 fn overrides_are_listed_with_author_and_expiry() {
     let override_status = |what: &str, verdict: &str, end_unix_ms| OverrideStatus {
         what: what.into(),
+        pool: String::new(),
         verdict: verdict.into(),
         author: "operator/ann".into(),
         unix_ms: 1,
@@ -192,6 +193,7 @@ fn wide_status_adds_drains_pools_and_extra_columns() {
     status.nodes[0].foreign = strings(&["tcp 192.168.3.101:25"]);
     status.drains = vec![DrainStatus {
         what: "192.168.3.3".into(),
+        pool: String::new(),
         service: String::new(),
         author: "operator/ann".into(),
         unix_ms: 1_709_210_096_789,

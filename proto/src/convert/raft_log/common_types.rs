@@ -63,7 +63,7 @@ impl From<&Member> for internal::Member {
             grpc: member.grpc,
             lease: member.lease,
         };
-        Self { id: member.id.0, is: Some((&candidate).into()) }
+        Self { id: member.id.0, is: Some((&candidate).into()), is_ephemeral: member.is_ephemeral }
     }
 }
 
@@ -73,7 +73,8 @@ impl TryFrom<internal::Member> for Member {
     fn try_from(wire: internal::Member) -> Result<Self, DecodeError> {
         let candidate = wire.is.ok_or(DecodeError::Missing { field: "member.is" })?;
         let Candidate { name, roles, addresses, grpc, lease } = (&candidate).try_into()?;
-        Ok(Self { id: NodeId(wire.id), name, roles, addresses, grpc, lease })
+        let (id, is_ephemeral) = (NodeId(wire.id), wire.is_ephemeral);
+        Ok(Self { id, name, roles, addresses, grpc, lease, is_ephemeral })
     }
 }
 
@@ -190,6 +191,7 @@ impl From<&Discovered> for internal::Discovered {
             unhealthy: discovered.unhealthy.iter().map(ToString::to_string).collect(),
             unlisted: discovered.unlisted.iter().map(ToString::to_string).collect(),
             inherited: discovered.inherited.iter().map(ToString::to_string).collect(),
+            awaiting_vip: discovered.awaiting_vip.iter().map(ToString::to_string).collect(),
         }
     }
 }
@@ -223,6 +225,7 @@ impl TryFrom<internal::Discovered> for Discovered {
             unhealthy: parse_all("discovered.unhealthy", &wire.unhealthy)?,
             unlisted: parse_all("discovered.unlisted", &wire.unlisted)?,
             inherited: parse_all("discovered.inherited", &wire.inherited)?,
+            awaiting_vip: parse_all("discovered.awaiting_vip", &wire.awaiting_vip)?,
         })
     }
 }

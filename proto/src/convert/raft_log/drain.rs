@@ -22,20 +22,26 @@ impl From<internal::Drain> for Drain {
     }
 }
 
-/// Formats a drain or override target, such as `192.0.2.3` or `192.0.2.3:80/web`.
+/// Formats a drain or override target, such as `192.0.2.3` or `192.0.2.3:80/web@shop`.
 pub(super) fn format_target(place: &Place) -> String {
     let service = place.service.iter().map(|service| format!("/{service}"));
-    std::iter::once(place.real_server()).chain(service).collect()
+    let pool = place.pool.iter().map(|pool| format!("@{pool}"));
+    std::iter::once(place.real_server()).chain(service).chain(pool).collect()
 }
 
 pub(super) fn parse_target(text: &str) -> Result<Place, DecodeError> {
+    let (text, pool) = text.split_once('@').map_or((text, None), |(text, it)| (text, Some(it)));
     let (address, service) =
         text.split_once('/').map_or((text, None), |(address, it)| (address, Some(it)));
     let place = match address.parse::<SocketAddr>() {
         Ok(address) => Place::at(address),
         Err(_) => Place::all_ports(parse_field("drain.place", address, EXPECTED_ADDRESS)?),
     };
-    Ok(Place { service: service.map(ToOwned::to_owned), ..place })
+    Ok(Place {
+        service: service.map(ToOwned::to_owned),
+        pool: pool.map(ToOwned::to_owned),
+        ..place
+    })
 }
 
 pub(super) fn parse_targets(texts: &[String]) -> Result<Vec<Place>, DecodeError> {

@@ -99,6 +99,14 @@ fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
             places: places.iter().map(drain::format_target).collect(),
             drain: drain.as_ref().map(Into::into),
         }),
+        Command::Undrain { places, author } => Wire::Undrain(internal::Undrain {
+            places: places.iter().map(drain::format_target).collect(),
+            author: author.clone(),
+        }),
+        Command::Forget { nodes, successor } => Wire::Forget(internal::Forget {
+            nodes: nodes.iter().map(|id| id.0).collect(),
+            successor: successor.clone(),
+        }),
         Command::Rebooted { places } => Wire::Rebooted(internal::Rebooted {
             places: places.iter().map(drain::format_target).collect(),
         }),
@@ -211,6 +219,13 @@ fn decode_command(
         Wire::Drain(wire) => Command::Drain {
             places: drain::parse_targets(&wire.places)?,
             drain: wire.drain.map(Into::into),
+        },
+        Wire::Undrain(wire) => {
+            Command::Undrain { places: drain::parse_targets(&wire.places)?, author: wire.author }
+        }
+        Wire::Forget(wire) => Command::Forget {
+            nodes: wire.nodes.into_iter().map(NodeId).collect(),
+            successor: wire.successor,
         },
         Wire::Rebooted(wire) => Command::Rebooted { places: drain::parse_targets(&wire.places)? },
         Wire::Overrides(wire) => Command::Override {

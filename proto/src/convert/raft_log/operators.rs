@@ -4,6 +4,7 @@ use lvsmesh_core::command::AuditRecord;
 use lvsmesh_core::pki::operators::{Operator, OperatorRole};
 use lvsmesh_core::state::CachedOutcome;
 
+use super::common_types::parse_optional;
 use super::error::DecodeError;
 use super::tokens::decode_digest;
 use crate::{internal::v1 as internal, v1};
@@ -15,6 +16,7 @@ impl From<&Operator> for v1::Operator {
             id: operator.id(),
             name: operator.name.clone(),
             role: operator.role.to_string(),
+            pools: operator.pools.as_ref().map_or_default(ToString::to_string),
             end_unix_ms: operator.end_ms,
             author: operator.author.clone(),
             outgoing: operator.outgoing,
@@ -27,6 +29,7 @@ impl From<&Operator> for internal::Operator {
         Self {
             name: operator.name.clone(),
             role: operator.role.to_string(),
+            pools: operator.pools.as_ref().map_or_default(ToString::to_string),
             key: operator.key.to_vec(),
             ahead_by: operator.ahead_by.map_or_default(Vec::from),
             start_unix_ms: operator.start_ms.unwrap_or_default(),
@@ -48,6 +51,7 @@ impl TryFrom<internal::Operator> for Operator {
         };
         Ok(Self {
             role: OperatorRole::named(&wire.role).ok_or_else(unknown_role)?,
+            pools: parse_optional("operator.pools", &wire.pools, "patterns of pool names")?,
             key: decode_digest("operator.key", &wire.key)?,
             start_ms: Some(wire.start_unix_ms).filter(|it| *it != 0),
             end_ms: wire.end_unix_ms,

@@ -6,7 +6,9 @@ use lvsmesh_core::command::RevisionSummary;
 use lvsmesh_core::model::{Document, NodeId};
 use lvsmesh_core::pki::join_tokens::{JoinTokens, Token};
 use lvsmesh_core::pki::operators::Operator;
-use lvsmesh_core::state::{EarlierRevision, History, Inconsistent, Parts, Revision, State};
+use lvsmesh_core::state::{
+    EarlierRevision, ExpelledNodes, History, Inconsistent, Parts, Revision, State,
+};
 use lvsmesh_core::version::OLDEST;
 use prost::Message as _;
 
@@ -59,6 +61,8 @@ pub(super) fn snapshot_without_history(parts: Parts) -> internal::Snapshot {
         members: parts.members.iter().map(Into::into).collect(),
         former_members: parts.former_members.iter().map(Into::into).collect(),
         next_id: parts.next_id,
+        expelled_nodes: parts.expelled_nodes.ids.iter().map(|id| id.0).collect(),
+        expelled_up_to: parts.expelled_nodes.evicted.0,
         reported_addresses: parts
             .reported_addresses
             .iter()
@@ -173,6 +177,10 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
         former_members: decode_all(snapshot.former_members, TryInto::try_into)?,
         next_id: snapshot.next_id,
         reported_addresses: address_reports.collect::<Result<_, _>>()?,
+        expelled_nodes: ExpelledNodes {
+            ids: snapshot.expelled_nodes.into_iter().map(NodeId).collect(),
+            evicted: NodeId(snapshot.expelled_up_to),
+        },
         down_directors: snapshot.down_directors.into_iter().map(NodeId).collect(),
         readiness: snapshot.readiness.into_iter().map(Into::into).collect(),
         health: decode_all(snapshot.health, TryInto::try_into)?,

@@ -70,6 +70,7 @@ fn arb_token() -> impl Strategy<Value = Token> {
             names,
             from: from.and_then(|(address, length)| format!("{address}/{length}").parse().ok()),
             author: "local/lvs-1".into(),
+            is_ephemeral: false,
         },
     )
 }
@@ -116,7 +117,17 @@ fn arb_operator() -> impl Strategy<Value = Operator> {
     (arb_text(), 0..4_usize, any::<[u8; 32]>(), any::<u64>(), arb_text(), any::<bool>()).prop_map(
         |(name, role, key, end_ms, author, outgoing)| {
             let role = OperatorRole::ALL[role];
-            Operator { name, role, key, end_ms, author, outgoing, ahead_by: None, start_ms: None }
+            Operator {
+                name,
+                role,
+                key,
+                end_ms,
+                author,
+                outgoing,
+                ahead_by: None,
+                start_ms: None,
+                pools: None,
+            }
         },
     )
 }
@@ -202,7 +213,7 @@ fn arb_command() -> impl Strategy<Value = Command> {
     let amend =
         (arbitrary::document(), arbitrary::document(), any::<u64>(), arb_text(), any::<u64>());
     let place = (any::<IpAddr>(), option::of(any::<u16>()), option::of("[a-z0-9-]{1,9}"))
-        .prop_map(|(address, port, service)| Place { address, port, service });
+        .prop_map(|(address, port, service)| Place { address, port, service, pool: None });
     let drain = (arb_text(), any::<u64>(), arb_text(), any::<[bool; 2]>()).prop_map(
         |(author, unix_ms, message, [for_reboot, closed])| Drain {
             author,
@@ -300,6 +311,7 @@ fn arb_command() -> impl Strategy<Value = Command> {
                 unhealthy: [].into(),
                 unlisted: [].into(),
                 inherited: [].into(),
+                awaiting_vip: [].into(),
             })
         }),
     ]
@@ -330,6 +342,7 @@ fn arb_state() -> impl Strategy<Value = State> {
             names: String::new(),
             from: None,
             author: String::new(),
+            is_ephemeral: false,
         };
         apply(&mut state, Command::CreateToken { token, unix_ms: 0 });
         let operator = Operator {
@@ -341,6 +354,7 @@ fn arb_state() -> impl Strategy<Value = State> {
             outgoing: false,
             ahead_by: None,
             start_ms: None,
+            pools: None,
         };
         apply(&mut state, Command::AddOperator { operator, unix_ms: 0 });
         for candidate in candidates {
@@ -453,6 +467,7 @@ fn arb_state() -> impl Strategy<Value = State> {
                 unhealthy: [].into(),
                 unlisted: [].into(),
                 inherited: [].into(),
+                awaiting_vip: [].into(),
             };
             apply(&mut state, Command::Discovered(discovered));
             let down = listed.iter().map(|server| HealthChange {

@@ -19,6 +19,7 @@ impl From<&Token> for internal::Token {
             real_server: token.roles.contains(&Role::RealServer),
             uses: token.uses,
             is_shared: token.is_shared,
+            is_ephemeral: token.is_ephemeral,
             end_unix_ms: token.end_ms,
             names: token.names.clone(),
             from: token.from.map_or_default(|network| network.to_string()),
@@ -37,6 +38,7 @@ impl TryFrom<internal::Token> for Token {
             roles: roles.into_iter().filter_map(|(has, role)| has.then_some(role)).collect(),
             uses: wire.uses,
             is_shared: wire.is_shared,
+            is_ephemeral: wire.is_ephemeral,
             end_ms: wire.end_unix_ms,
             names: wire.names,
             from: parse_optional("token.from", &wire.from, "a network")?,
@@ -52,6 +54,7 @@ impl From<&Token> for v1::Token {
         Self {
             id: token.id.clone(),
             roles: role_names(&token.roles),
+            ephemeral: token.is_ephemeral,
             uses: token.uses,
             end_unix_ms: token.end_ms,
             names: token.names.clone(),

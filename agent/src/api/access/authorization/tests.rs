@@ -73,7 +73,7 @@ fn issue_der(issuer: &Issuer, uris: &[&str]) -> Vec<u8> {
 }
 
 fn forwarded_as(role: OperatorRole) -> Option<ForwardedCaller> {
-    Some(ForwardedCaller { author: "operator/ada".into(), role })
+    Some(ForwardedCaller { author: "operator/ada".into(), role, pools: None })
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn reboot_request(what: &str) -> v1::DrainRequest {
 /// Returns the number of real servers that a request selects.
 fn count_selected(state: &State, request: &v1::DrainRequest) -> Result<usize, String> {
     let places = parse_targets(state, request).map_err(|error| error.to_string())?;
-    select_real_servers(state, &places, request)
+    select_real_servers(state, &places, request, None)
         .map(|selected| selected.len())
         .map_err(|error| error.to_string())
 }
@@ -85,8 +85,8 @@ fn repeated_drain_or_undrain_is_not_a_change() {
     let changes = |state: &State| {
         let (plain, reboot) = (drain_request("web-1"), reboot_request("web-1"));
         [plain.clone(), undo(plain), reboot.clone(), undo(reboot)].map(|request| {
-            let selected = select_real_servers(state, &places, &request).unwrap();
-            begins_or_ends_drain(state, &places, &selected, &request)
+            let selected = select_real_servers(state, &places, &request, None).unwrap();
+            begins_or_ends_drain(state, &places, &selected, &request, None)
         })
     };
     assert_eq!(changes(&fleet.state), [true, false, true, false]);
@@ -203,7 +203,7 @@ fn undrain_after_reboot_is_noop_unless_node_was_drained_for_reboot() {
         is_reboot_noop(
             state,
             &places,
-            &select_real_servers(state, &places, &request).unwrap(),
+            &select_real_servers(state, &places, &request, None).unwrap(),
             request.undo,
         )
     };

@@ -76,6 +76,11 @@ fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, S
         CallError::DrainedByOthers { what, .. } => {
             ("DRAINED_BY_OTHERS", vec![("real_server", what.clone())])
         }
+        CallError::UndrainNeedsConsent { what, .. } => {
+            ("UNDRAIN_NEEDS_CONSENT", vec![("real_server", what.clone())])
+        }
+        CallError::OutOfScope { pools, .. } => ("OUT_OF_SCOPE", vec![("pools", pools.clone())]),
+        CallError::ChangePending { .. } => ("CHANGE_PENDING", vec![]),
         CallError::NotDirector { .. } => ("ROLE_TOO_LOW", vec![]),
         CallError::Stranger { .. } | CallError::NoMember(_) | CallError::Unidentified(_) => {
             ("NO_MEMBER", vec![])

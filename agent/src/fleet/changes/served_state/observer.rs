@@ -76,6 +76,7 @@ mod tests {
             unhealthy: BTreeSet::new(),
             unlisted: BTreeSet::new(),
             inherited: BTreeSet::new(),
+            awaiting_vip: BTreeSet::new(),
         })
     }
 

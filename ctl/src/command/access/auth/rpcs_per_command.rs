@@ -117,6 +117,7 @@ impl CommandRpcs {
             needs: OperatorRole::Viewer,
             allowed: true,
             only: String::new(),
+            pools: String::new(),
         };
         for call in self.rpcs {
             let permission = permissions.iter().find(|permission| permission.call == *call);
@@ -126,6 +127,9 @@ impl CommandRpcs {
             access.allowed &= permission.is_some_and(|permission| permission.allowed);
             if let Some(permission) = permission.filter(|permission| !permission.only.is_empty()) {
                 access.only.clone_from(&permission.only);
+            }
+            if let Some(permission) = permission.filter(|permission| !permission.pools.is_empty()) {
+                access.pools.clone_from(&permission.pools);
             }
         }
         access
@@ -167,6 +171,7 @@ mod tests {
             role: role.into(),
             allowed,
             only: only.into(),
+            pools: String::new(),
         };
         let permissions = [
             permission("Get", "viewer", true, ""),

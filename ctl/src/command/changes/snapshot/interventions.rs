@@ -43,10 +43,14 @@ impl<'a> Interventions<'a> {
     fn real_server_lines(&self) -> impl Iterator<Item = String> {
         // A restored drain is not closed, because a new fleet has no connections.
         let line = |&(place, drain): &(&Place, &Drain)| {
-            format!("{place}, {}", Drain { closed: false, ..drain.clone() })
+            format!("{place}{}, {}", place.pool_suffix(), Drain { closed: false, ..drain.clone() })
         };
         let drains = self.drains.iter().map(line);
-        drains.chain(self.overrides.iter().map(|(place, entry, _)| format!("{place}, {entry}")))
+        drains.chain(
+            self.overrides
+                .iter()
+                .map(|(place, entry, _)| format!("{place}{}, {entry}", place.pool_suffix())),
+        )
     }
 
     fn director_lines(&self) -> impl Iterator<Item = String> {
@@ -78,6 +82,7 @@ impl<'a> Interventions<'a> {
                 message: drain.message.clone(),
                 unverified_author: local_author(),
                 allow_unknown: true,
+                pool: place.pool.clone().unwrap_or_default(),
                 ..Default::default()
             };
             client.call_mutating(Retry::Idempotent, request, ControlClient::drain).await?;
@@ -96,6 +101,7 @@ impl<'a> Interventions<'a> {
                 message: entry.message.clone(),
                 unverified_author: local_author(),
                 allow_unknown: true,
+                pool: place.pool.clone().unwrap_or_default(),
                 ..Default::default()
             };
             client.call_mutating(Retry::Idempotent, request, ControlClient::set_override).await?;

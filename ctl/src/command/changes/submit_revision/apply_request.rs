@@ -1,5 +1,6 @@
 //! The request that submits a document to the leader, and its command-line options.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -55,8 +56,11 @@ pub(crate) struct ChangeOptions {
     /// Set if the change comes from a file.
     #[arg(skip)]
     pub(crate) file: Option<FileOrigin>,
+    /// Set if that file has only some of the services: their names.
+    #[arg(skip)]
+    pub(crate) file_services: Option<BTreeSet<String>>,
 
-    /// Roll back unless `lvsctl confirm` is run within this time, such as 5m. Rolls back early if a service or VIP goes down.
+    /// Roll back unless `lvsctl confirm` is run within this time, such as 5m. Rolls back early if a service or VIP goes down. Waits up to --timeout while another author's change is pending.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_days)]
     pub(crate) confirm_within: Option<Duration>,
 
@@ -81,6 +85,11 @@ pub(crate) struct ChangeOptions {
 impl ChangeOptions {
     pub(crate) fn validate(&self) -> Result<(), Failure> {
         check_message_len(&self.message)
+    }
+
+    /// Whether the change must not join another author's pending one. Without `--confirm-within`, it needs consent.
+    pub(super) const fn waits_for_other_authors(&self) -> bool {
+        self.confirm_within.is_some() && !self.yes && !self.dry_run && !self.is_rollback
     }
 
     pub(super) fn drain_ms(&self) -> Option<u64> {
@@ -130,7 +139,17 @@ impl ChangeRequest {
         self,
         client: &Client,
     ) -> Result<(v1::ApplyResponse, Option<v1::Trial>), Failure> {
+        let dry_run = self.change_options.dry_run;
+        self.send_as(dry_run, client).await
+    }
+
+    pub(super) async fn send_as(
+        self,
+        dry_run: bool,
+        client: &Client,
+    ) -> Result<(v1::ApplyResponse, Option<v1::Trial>), Failure> {
         let confirm_within = self.change_options.confirm_within;
+        let refuse_pending = self.change_options.waits_for_other_authors();
         let mut id = new_request_id();
         if self.change_options.file.is_some() && !id.is_empty() {
             id.insert_str(0, &file_request_prefix());
@@ -141,9 +160,10 @@ impl ChangeRequest {
             drain_ms: self.change_options.drain_ms(),
             message: self.change_options.message,
             unverified_author: local_author(),
-            dry_run: self.change_options.dry_run,
+            dry_run,
             request_id: id,
             cut: self.change_options.cut,
+            refuse_pending,
         };
         check_request_len(&request)?;
         let Some(confirm_within) = confirm_within else {

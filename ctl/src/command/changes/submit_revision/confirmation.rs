@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use lvsmesh_common::consent::can_ask;
+use lvsmesh_core::change::shared_objects::changes_for_other_services;
 use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::control_client::ControlClient;
 
@@ -19,6 +20,9 @@ use crate::output::print_stderr;
 
 /// Maximum time that a rollback waits for its plan.
 const ROLLBACK_PLAN_TIMEOUT: Duration = Duration::from_secs(2);
+
+const POOL_SWITCH_REMEDY: &str = "to cut none, keep the service's pool and replace the real servers in it, which \
+                                  drains the old ones; --drain 0 cuts them without a question";
 
 /// Something that a change would do, and that needs consent.
 struct Harm {
@@ -67,7 +71,7 @@ impl ChangeRequest {
         }
         self.print_notes(&plan);
         if needs_consent {
-            self.require_consent(&self.harms(client, &plan, &removals).await?)?;
+            self.require_consent(&self.harms(client, base, &plan, &removals).await?)?;
         } else {
             let undone = shortened("warning: this change undoes ", &plan.undone);
             for line in shortened("OUTAGE: ", &plan.outages).into_iter().chain(undone) {
@@ -98,6 +102,7 @@ impl ChangeRequest {
     async fn harms(
         &self,
         client: &Client,
+        base: Option<&DesiredState>,
         plan: &v1::PlanResponse,
         removals: &RemovalCounts,
     ) -> Result<Vec<Harm>, Failure> {
@@ -106,6 +111,18 @@ impl ChangeRequest {
         let mut add = |action: String, details| harms.push(Harm { action, details });
         if !plan.outages.is_empty() {
             add("cause an outage".to_owned(), shortened("OUTAGE: ", &plan.outages));
+        }
+        if !plan.pool_switches.is_empty() && options.drain.is_none() {
+            let mut details = shortened("", &plan.pool_switches);
+            details.push(POOL_SWITCH_REMEDY.to_owned());
+            add("cut the connections of a service that gets another pool".to_owned(), details);
+        }
+        if let Some((base, own)) = base.zip(options.file_services.as_ref()) {
+            let affected = changes_for_other_services(&base.document, &self.document, own);
+            if !affected.is_empty() {
+                let action = "change what a service outside the file uses".to_owned();
+                add(action, shortened("", &affected));
+            }
         }
         // A person is also asked about a few removals that the command does not name. A script needs no option.
         let max_unasked =

@@ -12,6 +12,7 @@ use self::wait::{POLL_INTERVAL, Waiter};
 use super::{DrainTarget, ServiceFilter, call_drain, director};
 use crate::client::Client;
 use crate::command::changes::submit_revision::local_author;
+use crate::command::consent;
 use crate::command::duration::parse_deadline;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -30,6 +31,9 @@ pub(crate) struct Undrain {
     #[arg(long)]
     for_reboot: bool,
 
+    /// Consent to ending other authors' drains, if you have none of your own.
+    #[arg(short, long)]
+    yes: bool,
     /// Undrain once its health checks pass, and wait until it gets new connections; a director, until it is ready.
     #[arg(long)]
     wait: bool,
@@ -46,6 +50,9 @@ struct Json<'a> {
     changed: bool,
     /// The reason for each real server that does not serve.
     not_serving: &'a BTreeMap<String, String>,
+    /// The other authors' drains that still apply.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    remaining_drains: &'a [String],
 }
 
 impl Undrain {
@@ -77,9 +84,21 @@ impl Undrain {
             if_healthy: self.wait,
             ..v1::DrainRequest::default()
         };
-        let response = match &waiter {
-            Some(waiter) => waiter.undrain_when_healthy(&client, &request).await?,
-            None => call_drain(&client, request).await?,
+        let send = async |all_authors| {
+            let request = v1::DrainRequest { all_authors, ..request.clone() };
+            match &waiter {
+                Some(waiter) => waiter.undrain_when_healthy(&client, &request).await,
+                None => call_drain(&client, request).await,
+            }
+        };
+        let response = match send(false).await {
+            Err(refusal) if refusal.concerns_other_author => {
+                if !self.yes {
+                    consent::require("this would end another author's drain", &[refusal.message])?;
+                }
+                send(true).await?
+            }
+            result => result?,
         };
         let v1::DrainResponse {
             real_servers: undrained,
@@ -88,6 +107,7 @@ impl Undrain {
             director,
             faults,
             idle,
+            remaining_drains,
             ..
         } = response;
         let changed = changed.unwrap_or_default();
@@ -100,6 +120,7 @@ impl Undrain {
             ));
         }
         match &waiter {
+            Some(_) if !remaining_drains.is_empty() => {}
             Some(waiter) if director.is_some_and(|it| !it.in_pool) => {
                 waiter.until_director_is_ready(&client, &target).await?;
             }
@@ -110,6 +131,9 @@ impl Undrain {
             idle.into_iter().chain(faults).map(|it| (it.address, it.reason)).collect();
         let service = filter.message_suffix();
         let table = || match undrained.as_slice() {
+            [] if changed && !remaining_drains.is_empty() => {
+                format!("ended your drain of {target}, but it stays drained\n")
+            }
             [] if changed => {
                 format!("ended a drain of {target}, but no real server returns to service\n")
             }
@@ -120,9 +144,23 @@ impl Undrain {
             [] => format!("nothing changed: {target} is not drained as a real server{service}\n"),
             undrained => describe_undrained(undrained, &not_serving, &service),
         };
-        let json = Json { real_servers: &undrained, changed, not_serving: &not_serving };
-        let text = format_output(format, &json, table)?;
-        Ok(Outcome::success(text).with_warnings(&warnings))
+        let json = Json {
+            real_servers: &undrained,
+            changed,
+            not_serving: &not_serving,
+            remaining_drains: &remaining_drains,
+        };
+        let outcome = Outcome::success(format_output(format, &json, table)?);
+        if self.wait && !remaining_drains.is_empty() {
+            let failure = Failure::failed(format!("{target} is still drained by another author"))
+                .with_details(consent::shortened("", &remaining_drains))
+                .with_hint(
+                    "it returns when every drain has ended; `lvsctl undrain --yes` ends them all",
+                );
+            return Ok(outcome.with_warnings(&warnings).with_failure(&failure));
+        }
+        warnings.extend(remaining_drains);
+        Ok(outcome.with_warnings(&warnings))
     }
 }
 

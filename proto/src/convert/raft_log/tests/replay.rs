@@ -100,12 +100,18 @@ fn arb_document() -> impl Strategy<Value = Document> {
 }
 
 fn arb_targets() -> impl Strategy<Value = Vec<Place>> {
-    let place = (last_octet(), option::of(Just(80)), option::weighted(0.3, "s[01]"));
+    let place = (
+        last_octet(),
+        option::of(Just(80)),
+        option::weighted(0.3, "s[01]"),
+        option::weighted(0.3, "[ab]"),
+    );
     vec(
-        place.prop_map(|(last, port, service)| Place {
+        place.prop_map(|(last, port, service, pool)| Place {
             address: real_server_at(last).address,
             port,
             service,
+            pool,
         }),
         1..3,
     )
@@ -158,8 +164,9 @@ fn real_server_commands() -> Vec<BoxedStrategy<Command>> {
         real_server,
         fault,
     });
-    let drain = any::<bool>().prop_map(|for_reboot| Drain {
-        author: "ada: ops".into(),
+    let author = || select(&["ada: ops", "local/n1", "local/n2"][..]).prop_map(str::to_owned);
+    let drain = (author(), any::<bool>()).prop_map(|(author, for_reboot)| Drain {
+        author,
         unix_ms: 1,
         message: "new: kernel".into(),
         for_reboot,
@@ -213,6 +220,20 @@ fn real_server_commands() -> Vec<BoxedStrategy<Command>> {
             .prop_map(|(places, drain)| Command::Drain { places, drain })
             .boxed(),
         arb_targets().prop_map(|places| Command::Rebooted { places }).boxed(),
+        (arb_targets(), author())
+            .prop_map(|(places, author)| Command::Undrain { places, author })
+            .boxed(),
+        (vec((1..8_u64).prop_map(NodeId), 0..3), option::of("n[12]"))
+            .prop_map(|(nodes, successor)| Command::Forget { nodes, successor })
+            .boxed(),
+        last_octet()
+            .prop_map(|last_octet| {
+                Command::Admit(Candidate {
+                    roles: [Role::RealServer].into(),
+                    ..sample_node(last_octet)
+                })
+            })
+            .boxed(),
         (whole_address, option::weighted(0.8, arb_override))
             .prop_map(|(places, arb_override)| Command::Override { places, value: arb_override })
             .boxed(),
@@ -237,6 +258,11 @@ fn real_server_commands() -> Vec<BoxedStrategy<Command>> {
                 Command::Discovered(Discovered {
                     pool,
                     status,
+                    awaiting_vip: real_servers
+                        .iter()
+                        .skip(2)
+                        .map(RealServer::socket_addr)
+                        .collect(),
                     real_servers,
                     unhealthy: [].into(),
                     unlisted: [].into(),
@@ -409,11 +435,13 @@ const fn command_kind_index(command: &Command) -> usize {
         Command::Adapt(_) => 31,
         Command::SetDown { .. } => 32,
         Command::EndRemovals(_) => 33,
+        Command::Undrain { .. } => 34,
+        Command::Forget { .. } => 35,
         Command::Finalize { .. } => COMMAND_KINDS - 1,
     }
 }
 
-const COMMAND_KINDS: usize = 35;
+const COMMAND_KINDS: usize = 37;
 
 fn three_node_fleet(version: u32) -> State {
     let mut state = State::init("blue", sample_node(1));
