@@ -7,7 +7,7 @@
 mod auto_join;
 mod error;
 mod first_start;
-mod forgotten;
+pub mod forgotten;
 mod older_members;
 mod optional_listener;
 mod preflight;
@@ -48,6 +48,7 @@ use tasks::{Spawner, TaskExit, task_exit_error};
 pub use unit_socket::UnitRequest;
 use wiring::Wiring;
 
+use self::forgotten::Ending;
 use crate::api::Api;
 use crate::config::Config;
 use crate::connection_copy::ConnectionCopy;
@@ -110,13 +111,14 @@ pub async fn run(
     path: &Path,
     insecure: bool,
     telemetry: &Telemetry,
-) -> Result<(), AppError> {
+) -> Result<Ending, AppError> {
     let identity = rejoin::load_identity_or_rejoin(&config, insecure).await?;
     let credentials = bootstrap::credentials(&config, insecure)?;
     let keys = bootstrap::keys(&config, insecure)?;
     if let Some(credentials) = &credentials {
         credentials.check_fleet(&identity.fleet).map_err(BootstrapError::from)?;
     }
+    lvsmesh_kernel::share_address_list().map_err(system_error("subscribe to address changes"))?;
     let (hangups, mut stop_signals) = register_signals()?;
     Runner::in_run_dir(&config.run_dir).report_agent_started().await;
     let senders = ObserverSenders::default();
@@ -144,14 +146,11 @@ pub async fn run(
     };
     agent.spawn_systemd_request_handler(&config, reloader, hangups);
     notify_systemd(&[NotifyState::Ready]);
-    let Some(rejoin) = agent.run_until(stop_signals.recv()).await? else { return Ok(()) };
+    let Some(rejoin) = agent.run_until(stop_signals.recv()).await? else { return Ok(Ending::Exit) };
     tokio::select! {
-        _ = stop_signals.recv() => Ok(()),
-        () = feed_watchdog(|| raw_now().0, CancellationToken::new()) => Ok(()),
-        joined = rejoin.run(&config) => {
-            joined?;
-            Err(system_error("restart the agent")(forgotten::restart()))
-        }
+        _ = stop_signals.recv() => Ok(Ending::Exit),
+        () = feed_watchdog(|| raw_now().0, CancellationToken::new()) => Ok(Ending::Exit),
+        joined = rejoin.run(&config) => Ok(joined.map(|()| Ending::Restart)?),
     }
 }
 

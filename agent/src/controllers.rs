@@ -30,6 +30,7 @@ pub(crate) mod real_server_readiness;
 pub(crate) mod release_trace;
 pub(crate) mod routing_rollback;
 pub(crate) mod set_authority;
+pub(crate) mod slow_first_entry;
 pub(crate) mod sole_voter_consent;
 pub(crate) mod trial_observer;
 pub(crate) mod uplinks;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::Parser as _;
 use lvsmesh_agent::app::UnitRequest;
+use lvsmesh_agent::app::forgotten::{self, Ending};
 use lvsmesh_agent::app::{StartError, keys_needing_restart, start_agent};
 use lvsmesh_agent::arguments::{Arguments, Command, Common, Recover};
 use lvsmesh_agent::config::{self, Config};
@@ -33,8 +34,8 @@ use tracing_subscriber::fmt::writer::BoxMakeWriter;
 /// Tokio worker threads on a real server. One per core wastes memory on a large machine. With two, one can run while
 /// the other waits for the disk.
 const REAL_SERVER_WORKERS: usize = 2;
-/// The most worker threads on a director with `beat.realtime`, because each stack counts against `RLIMIT_MEMLOCK`.
-const MAX_REALTIME_WORKERS: usize = 4;
+/// The most worker threads on a director. More only cost memory, which `beat.realtime` also locks.
+const MAX_DIRECTOR_WORKERS: usize = 4;
 
 /// Time for blocking threads to end before the process exits. One that reads a hung file system never does.
 const THREAD_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -214,9 +215,9 @@ fn run_in_runtime(mut command: Command) -> Result<(), Failure> {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if !config.roles.contains(&Role::Director) {
         runtime.worker_threads(REAL_SERVER_WORKERS);
-    } else if config.beat.realtime {
+    } else {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        runtime.worker_threads(cores.min(MAX_REALTIME_WORKERS));
+        runtime.worker_threads(cores.min(MAX_DIRECTOR_WORKERS));
     }
     let runtime = runtime.enable_all().build().map_err(without_hint)?;
     let files: Vec<PathBuf> = config
@@ -243,12 +244,20 @@ fn run_in_runtime(mut command: Command) -> Result<(), Failure> {
         outcome
     });
     runtime.shutdown_timeout(THREAD_EXIT_TIMEOUT);
-    outcome.map_err(|failure| {
+    drop(queued);
+    let ending = outcome.map_err(|failure| {
         match files.iter().find_map(|file| sandbox_paths::hidden_path_hint(file)) {
             Some(sandbox_hint) => Failure { hint: Some(sandbox_hint), ..failure },
             None => failure,
         }
-    })
+    })?;
+    match ending {
+        Ending::Exit => Ok(()),
+        Ending::Restart => Err(Failure {
+            error: format!("cannot restart the agent: {}", forgotten::restart()),
+            hint: None,
+        }),
+    }
 }
 
 /// Writes the options of `init` and `join` to the configuration file.
@@ -309,7 +318,7 @@ async fn execute(
     edit: ConfigEdit,
     insecure: bool,
     telemetry: &Telemetry,
-) -> Result<(), Failure> {
+) -> Result<Ending, Failure> {
     let config = machine.config.clone();
     let data_dir = config.data_dir.display().to_string();
     match command {
@@ -342,9 +351,9 @@ async fn execute(
             start_or_advise(&config, &shared, &common).await?;
         }
         Command::Run { common } => {
-            app::run(config, &common.config, insecure, telemetry)
+            return app::run(config, &common.config, insecure, telemetry)
                 .await
-                .map_err(map_error_with_hint(app::AppError::hint))?;
+                .map_err(map_error_with_hint(app::AppError::hint));
         }
         Command::Leave { yes, .. } => {
             if !yes && let Some(harm) = leave::harm_of_leaving(&config, insecure).await {
@@ -396,7 +405,7 @@ async fn execute(
         | Command::CheckScripts { .. }
         | Command::Scripts { .. } => {}
     }
-    Ok(())
+    Ok(Ending::Exit)
 }
 
 /// Sets up logging to stderr, like the agent's, for the guard and the script runner.

@@ -29,7 +29,7 @@ use std::path::Path;
 use std::thread::JoinHandle;
 
 use applied_index::AppliedIndex;
-pub(crate) use disk_health::{clear_regressed, is_regressed};
+pub(crate) use disk_health::{HUNG_WRITE_TIMEOUT, clear_regressed, is_regressed};
 pub(crate) use driver::{NotifyLease, Outbound};
 pub(crate) use error::{ProposeError, RaftError};
 pub(crate) use handle::RaftHandle;

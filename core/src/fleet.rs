@@ -2,6 +2,7 @@
 
 pub mod address_report;
 pub mod api_addresses;
+pub mod departures;
 pub mod node_down;
 pub mod peer_identity;
 pub mod peer_paths;

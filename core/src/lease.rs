@@ -45,6 +45,9 @@ pub use wire::Message;
 /// Maximum number of voters: five, plus room for membership changes in progress. With more, no node gets a lease.
 pub(crate) const VOTERS_MAX: usize = 9;
 
+/// How long a leader may be sent [`Input::CommitPending`] in one term.
+pub const MAX_FIRST_COMMIT_WAIT: Duration = Duration::from_secs(30);
+
 /// An input to the lease state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
@@ -75,6 +78,9 @@ pub enum Input {
         /// The epoch of the corresponding [`Effect::Prepare`].
         epoch: u64,
     },
+    /// This leader has written its first entry, and a majority is reachable. It keeps its lease for another
+    /// [`Timing::patience`], although it cannot claim the VIPs yet.
+    CommitPending,
     /// Release the lease now, for a planned move, a clean shutdown or a lost carrier.
     Abdicate {
         /// The target of the leadership transfer; other nodes delay their campaigns. It must still win its own lease.
@@ -96,7 +102,7 @@ pub enum Input {
 pub struct RaftView {
     pub term: u64,
     pub leader: Option<NodeId>,
-    /// Whether this node is the leader *and* has committed an entry of its own term.
+    /// Whether this node is the leader *and* has applied every entry of earlier terms.
     pub settled: bool,
 }
 

@@ -3,11 +3,9 @@
 //! Inputs: the members, the current configuration and each node's replication progress. Output: the next change, if
 //! any.
 
-mod departures;
 mod joining;
 
-pub use departures::{Departures, FORGET_TIMEOUT};
-pub use joining::{JoinMode, may_replace, predecessors};
+pub use joining::{JoinMode, may_replace};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::{Member, NodeId};

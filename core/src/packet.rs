@@ -1,7 +1,8 @@
-//! ARP and IPv6 neighbour discovery packets, and the Internet checksum.
+//! ARP and IPv6 neighbour discovery packets, test SYNs, and the Internet checksum.
 
 pub mod arp;
 pub mod ndp;
+pub mod syn;
 
 /// Computes the Internet checksum (RFC 1071) of the concatenated `parts`. Every part except the last must have an even
 /// length. Returns 0 for data that contains a valid checksum.

@@ -56,7 +56,9 @@ impl Feature {
     );
     pub const VIP_TESTS: Self =
         Self::new(12, "discovered real servers that wait until they have the VIP");
+    pub const QUIET_VOTERS: Self = Self::new(12, "voters that do less at rest");
     pub const ALL: &[Self] = &[
+        Self::QUIET_VOTERS,
         Self::SHARED_FLEET,
         Self::VIP_TESTS,
         Self::CONNECTION_COPY,

@@ -78,7 +78,7 @@ pub use holder_signs::HolderSign;
 pub use input::{AddressClaim, GroupId, Input, Link, LocalAddresses, Packet, ReceivedAdvert};
 pub use leftovers::{Cleanup, HostAddress, PreviousRun};
 pub use many_addresses::{
-    FENCED_LIFETIME, fenced_ipv6_lifetime, needs_egress_filter, slow_release_warning,
+    FENCED_LIFETIME, fenced_lifetime, needs_egress_filter, slow_release_warning,
 };
 pub use named_set::SetStatus;
 pub use prefixes::{prefix_candidates, remove_overlapping};

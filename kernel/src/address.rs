@@ -30,7 +30,8 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use crate::error::{Errno, KernelError};
-use crate::interface::prefixed_vips::{as_prefixed_vip, reported_prefix_len};
+use crate::interface::address_list::{self, ListedAddress};
+use crate::interface::prefixed_vips::as_prefixed_vip;
 use crate::{PROTOCOL_MARK, TIMEOUT};
 
 /// Maximum number of attempts at a dump that keeps being interrupted.
@@ -123,27 +124,30 @@ impl Addresses {
     /// As for [`links`](Self::links).
     pub async fn addresses(&self) -> Result<BTreeSet<Address>, KernelError> {
         for _ in 0..MAX_DUMP_ATTEMPTS {
-            let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
-            let messages = self.dump("list", "addresses", request).await?;
+            let listed = match address_list::current() {
+                Ok(listed) => listed,
+                Err(outdated) => {
+                    let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
+                    let messages = self.dump("list", "addresses", request).await?;
+                    let listed = messages.iter().filter_map(ListedAddress::parse).collect();
+                    address_list::store(outdated, &listed);
+                    listed
+                }
+            };
             let mut addresses = BTreeSet::new();
             let mut has_deleted_interface = false;
             let mut names: BTreeMap<u32, Option<String>> = BTreeMap::new();
-            for message in messages {
-                let RouteNetlinkMessage::NewAddress(message) = message else { continue };
-                let Some(address) = local_address(&message) else { continue };
-                let name = match names.entry(message.header.index) {
+            for &ListedAddress { index, network, is_marked: marked } in listed.iter() {
+                let name = match names.entry(index) {
                     Entry::Occupied(occupied) => occupied.into_mut(),
-                    Entry::Vacant(vacant) => {
-                        vacant.insert(self.interface_name(message.header.index)?)
-                    }
+                    Entry::Vacant(vacant) => vacant.insert(self.interface_name(index)?),
                 };
                 let Some(interface) = name.clone() else {
                     // The interface was deleted after the dump.
                     has_deleted_interface = true;
                     continue;
                 };
-                let prefix = reported_prefix_len(&message);
-                let marked = has_lvsmesh_protocol_mark(&message);
+                let (address, prefix) = (network.addr(), network.prefix_len());
                 addresses.insert(Address { interface, address, prefix, marked });
             }
             if !has_deleted_interface {
@@ -175,7 +179,10 @@ impl Addresses {
         message.attributes.push(AddressAttribute::Protocol(mark));
         let flags = NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
         let request = RouteNetlinkMessage::NewAddress(message);
-        self.request_with_ack(OPERATION, &format!("{address} on {interface}"), request, flags).await
+        let object = format!("{address} on {interface}");
+        self.request_with_ack(OPERATION, &object, request, flags)
+            .await
+            .inspect(|()| address_list::discard())
     }
 
     /// Removes a /32 or /128 address, or a VIP that has kept its prefix.
@@ -407,7 +414,7 @@ pub(crate) fn local_address(message: &AddressMessage) -> Option<IpAddr> {
     fallback
 }
 
-fn has_lvsmesh_protocol_mark(message: &AddressMessage) -> bool {
+pub(crate) fn has_lvsmesh_protocol_mark(message: &AddressMessage) -> bool {
     let mark = AddressProtocol::from(PROTOCOL_MARK);
     message.attributes.contains(&AddressAttribute::Protocol(mark))
 }

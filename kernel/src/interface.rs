@@ -1,6 +1,7 @@
 //! Blocking lookup of a single interface. Unlike with getifaddrs(3), the cost does not grow with the number of other
 //! interfaces and addresses.
 
+pub(crate) mod address_list;
 pub(crate) mod default_routes;
 pub(crate) mod host_addresses;
 pub(crate) mod ipv6_uplinks;
@@ -54,7 +55,10 @@ pub fn look_up(name: &str) -> io::Result<Interface> {
             let RouteNetlinkMessage::NewLink(link) = message else { return None };
             hardware_address(link)
         });
-    let addresses = list_addresses(&socket, index)?.iter().filter_map(local_address).collect();
+    let addresses = match address_list::current() {
+        Ok(all) => all.iter().filter(|it| it.index == index).map(|it| it.network).collect(),
+        Err(_) => list_addresses(&socket, index)?.iter().filter_map(local_address).collect(),
+    };
     Ok(Interface { index, mac, addresses })
 }
 

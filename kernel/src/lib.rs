@@ -44,6 +44,7 @@ mod tunnels_and_routes;
 pub mod vip_netlink_socket;
 pub mod vip_probe;
 
+pub use interface::address_list::share_address_list;
 pub use interface::host_addresses::host_addresses;
 pub use interface::machine_addresses::{machine_addresses, machine_interfaces};
 pub use interface::machine_macs::machine_macs;

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use lvsmesh_core::failover::DISK_TEST_INTERVAL;
+
 use lvsmesh_tests::disk::delay_syncs;
 use lvsmesh_tests::document::{
     CLIENT, GROUP_NETWORK, LVS_1, LVS_2, RS_1, group_address, many_groups,
@@ -67,7 +67,8 @@ fn main() {
     let releases = compared_releases();
     let mut times = vec![Vec::new(); releases.len()];
     for round in 0..options.rounds {
-        let phase = DISK_TEST_INTERVAL * round / options.rounds;
+        // The rounds are spread over the interval of 0.10.0's disk test.
+        let phase = Duration::from_secs(5) * round / options.rounds;
         for ((_, directory), times) in releases.iter().zip(&mut times) {
             times.push(measure(Duration::from_millis(options.delay_ms), phase, directory.clone()));
         }

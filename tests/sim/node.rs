@@ -105,6 +105,10 @@ pub(crate) struct LastLeaseInputs {
     voters: BTreeSet<NodeId>,
     /// Queued only after Raft's committed entries have been applied to the state.
     pub(crate) raft_view: RaftView,
+    /// Whether the leader of that view has committed an entry of its term.
+    pub(crate) has_committed: bool,
+    /// What the lease thread has last told the Raft thread.
+    pub(crate) is_steady: bool,
     pub(crate) standing: Standing,
     /// The eligibility and rank that the lease thread last processed. Lags `standing` until that thread wakes up.
     pub(crate) processed_standing: Standing,
@@ -216,7 +220,9 @@ impl Agent {
             self.last_lease_inputs.voters = status.lease_voters();
             self.lease_inbox.push_back(EngineInput::Lease(Input::Voters(status.lease_voters())));
         }
-        let view = RaftView { term: status.term, leader: status.leader, settled: status.settled };
+        let view =
+            RaftView { term: status.term, leader: status.leader, settled: status.is_up_to_date };
+        self.last_lease_inputs.has_committed = status.settled;
         if self.last_lease_inputs.raft_view != view {
             self.last_lease_inputs.raft_view = view;
             self.lease_inbox.push_back(EngineInput::Lease(Input::Raft(view)));

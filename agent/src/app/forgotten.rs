@@ -24,6 +24,14 @@ use crate::setup::{enrol, rejoin_token};
 /// A fleet blocks an address after ten failed joins in a minute.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
+/// What the process does when its work has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    Exit,
+    /// It calls [`restart`], once its log is written.
+    Restart,
+}
+
 /// What a removed ephemeral node needs to join again.
 pub(super) struct Rejoin {
     former_id: NodeId,
@@ -81,7 +89,8 @@ impl Rejoin {
 }
 
 /// Replaces this process by a new one with the same arguments. Returns only if that fails.
-pub(super) fn restart() -> io::Error {
+#[must_use]
+pub fn restart() -> io::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
     // After an upgrade, the running program's own path no longer exists.

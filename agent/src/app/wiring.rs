@@ -19,7 +19,8 @@ use crate::controllers::{
     address_report, auto_rollback, cluster_event_recorder, director_ranking, divergence,
     election_priority, failback, failover_trace, hash_scheduler_sync, local_journal_commit,
     mandatory_tracking, membership, override_expiry, peer_paths, real_server_readiness,
-    release_trace, routing_rollback, set_authority, sole_voter_consent, uplinks, vip_handover,
+    release_trace, routing_rollback, set_authority, slow_first_entry, sole_voter_consent, uplinks,
+    vip_handover,
 };
 use crate::crash_guard::Guard;
 use crate::data_path::DataPath;
@@ -529,7 +530,10 @@ impl<'a> Wiring<'a> {
             let release_traces = release_trace::run(self.fleet(), telemetry.tracer(), stop());
             spawn.spawn_task("release traces", self.when_director_or_voter(release_traces));
         }
+        let first_entry = self.until_shutdown(slow_first_entry::run(self.fleet()));
+        spawn.spawn_task("first entry", self.when_director_or_voter(first_entry));
         let prober = failover_readiness::Prober {
+            uses_path_probes: self.local_node.credentials.is_some(),
             fleet: self.fleet(),
             config: self.local_node.current_config.clone(),
             readiness: self.local_node.failover_readiness.clone(),

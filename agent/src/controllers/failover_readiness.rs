@@ -12,8 +12,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::doctor::connection_tables::is_conntrack_full;
+use lvsmesh_core::failover::DISK_TEST_INTERVAL;
 use lvsmesh_core::kernel_target::is_forwarded_to;
+use lvsmesh_core::lease::MAX_FIRST_COMMIT_WAIT;
 use lvsmesh_core::model::Role;
+use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::{conntrack, socket_listing};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -49,6 +52,8 @@ pub(crate) struct Prober {
     pub(crate) config: watch::Receiver<Arc<Config>>,
     pub(crate) readiness: watch::Sender<FailoverReadiness>,
     pub(crate) doctor: Doctor,
+    /// Whether the voters send each other path probes, which they do only with TLS.
+    pub(crate) uses_path_probes: bool,
 }
 
 /// Runs until `shutdown` is cancelled.
@@ -77,8 +82,10 @@ async fn monitor_voter_links(prober: &Prober) {
     while status.wait_for(|status| status.is_voter()).await.is_ok() {
         let mut tester = LinkTester::default();
         while status.borrow().is_voter() {
-            let (links, ()) =
-                tokio::join!(tester.run_round(&prober.fleet), sleep(LINK_TEST_INTERVAL));
+            let (links, ()) = tokio::join!(
+                tester.run_round(&prober.fleet, prober.uses_path_probes),
+                sleep(LINK_TEST_INTERVAL)
+            );
             prober.readiness.send_modify(|readiness| readiness.links = links);
         }
         prober.readiness.send_modify(|readiness| readiness.links = None);
@@ -91,7 +98,14 @@ async fn monitor_voter_links(prober: &Prober) {
 async fn monitor_log_writability(fleet: &FleetHandle) {
     let mut status = fleet.raft.status.clone();
     while status.wait_for(|status| status.is_voter() && status.voters.len() > 1).await.is_ok() {
-        sleep(lvsmesh_core::failover::DISK_TEST_INTERVAL).await;
+        // The agents and clients of 0.10.0 request no test before they say that a node can stop.
+        let is_quiet = fleet.applied_state().allows(Feature::QUIET_VOTERS);
+        sleep(if is_quiet { DISK_TEST_INTERVAL } else { CHECK_INTERVAL }).await;
+        // The write would delay an election.
+        let latest = Instant::now() + MAX_FIRST_COMMIT_WAIT;
+        while !fleet.lease.inputs.are_holds_flowing() && Instant::now() < latest {
+            sleep(LINK_TEST_INTERVAL).await;
+        }
         // A failure or a hang shows in the log's status.
         fleet.raft.sync().await;
     }

@@ -6,4 +6,5 @@ pub(crate) mod leader_forwarding;
 mod leader_report;
 mod node_request_dispatch;
 pub(crate) mod peer_authentication;
+pub(crate) mod ping;
 pub(crate) mod timeouts;

@@ -2,6 +2,7 @@
 
 pub(crate) mod connection_count;
 pub(crate) mod director_differences;
+pub(crate) mod disk_test;
 pub(crate) mod failure_impact;
 pub(crate) mod fitness_report;
 pub(crate) mod fleet_service_health;

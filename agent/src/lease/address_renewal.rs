@@ -22,6 +22,11 @@ fn skipped_renewals(lifetime: Duration) -> u8 {
     u8::try_from((lifetime.as_secs() * 2 / 3).saturating_sub(3)).unwrap_or(u8::MAX)
 }
 
+/// Such an address always has the short lifetime. Before Linux 5.18, nothing else tells it from the machine's own.
+fn keeps_ipv4_prefix(address: &PreparedAddress) -> bool {
+    address.address().is_ipv4() && address.network().prefix_len() < 32
+}
+
 /// An address with the lifetime that it has behind the egress filter.
 struct FencedAddress {
     prepared: PreparedAddress,
@@ -29,8 +34,8 @@ struct FencedAddress {
 }
 
 impl FencedAddress {
-    fn new(address: &PreparedAddress, ipv6_lifetime: Duration) -> Self {
-        let lifetime = if address.address().is_ipv6() { ipv6_lifetime } else { FENCED_LIFETIME };
+    fn new(address: &PreparedAddress, fenced_lifetime: Duration) -> Self {
+        let lifetime = if keeps_ipv4_prefix(address) { FENCED_LIFETIME } else { fenced_lifetime };
         Self {
             prepared: PreparedAddress::with_prefix(
                 address.ifindex(),
@@ -44,7 +49,7 @@ impl FencedAddress {
 }
 
 struct AddressRenewal {
-    is_ipv6: bool,
+    is_short_lived: bool,
     /// `None` once the address is released. Locked during a renewal, so that no renewal can follow the removal.
     address: Mutex<Option<FencedAddress>>,
     /// Whether a renewal is requested. Clearing it cancels one that is still in the queue.
@@ -70,23 +75,24 @@ impl AddressRenewal {
     }
 }
 
-/// Yields the queued renewals, those of IPv4 addresses first. Renewing thousands of IPv6 addresses takes seconds, in
-/// which an IPv4 address could expire.
-fn ipv4_first(queue: Receiver<Arc<AddressRenewal>>) -> impl Iterator<Item = Arc<AddressRenewal>> {
-    let mut ipv6 = VecDeque::new();
+/// Yields the queued renewals, those with a short lifetime first. Renewing thousands of others takes seconds.
+fn short_lived_first(
+    queue: Receiver<Arc<AddressRenewal>>,
+) -> impl Iterator<Item = Arc<AddressRenewal>> {
+    let mut others = VecDeque::new();
     std::iter::from_fn(move || {
         for renewal in queue.try_iter() {
-            if !renewal.is_ipv6 {
+            if renewal.is_short_lived {
                 return Some(renewal);
             }
-            ipv6.push_back(renewal);
+            others.push_back(renewal);
         }
-        ipv6.pop_front().or_else(|| queue.recv().ok())
+        others.pop_front().or_else(|| queue.recv().ok())
     })
 }
 
 pub(crate) struct AddressManager {
-    fenced_ipv6_lifetime: Duration,
+    fenced_lifetime: Duration,
     socket: RouteSocket,
     renewals_by_ifindex_and_address: BTreeMap<(u32, IpAddr), Arc<AddressRenewal>>,
     renewal_queue: Sender<Arc<AddressRenewal>>,
@@ -99,7 +105,7 @@ impl AddressManager {
             (channel::<Arc<AddressRenewal>>(), RouteSocket::open()?);
         std::thread::Builder::new().name("renewal".to_owned()).spawn(move || {
             super::realtime::raise_thread_priority();
-            for renewal in ipv4_first(renewals) {
+            for renewal in short_lived_first(renewals) {
                 if let Some(address) = &mut *renewal.lock_address()
                     && renewal.is_queued.swap(false, Ordering::Relaxed)
                 {
@@ -108,7 +114,7 @@ impl AddressManager {
             }
         })?;
         Ok(Self {
-            fenced_ipv6_lifetime: FENCED_LIFETIME,
+            fenced_lifetime: FENCED_LIFETIME,
             socket: RouteSocket::open()?,
             renewals_by_ifindex_and_address: BTreeMap::new(),
             renewal_queue,
@@ -136,8 +142,8 @@ impl AddressManager {
         }
         let renewal = self.renewals_by_ifindex_and_address.entry(key).or_insert_with(|| {
             Arc::new(AddressRenewal {
-                is_ipv6: address.address().is_ipv6(),
-                address: Mutex::new(Some(FencedAddress::new(address, self.fenced_ipv6_lifetime))),
+                is_short_lived: keeps_ipv4_prefix(address),
+                address: Mutex::new(Some(FencedAddress::new(address, self.fenced_lifetime))),
                 is_queued: false.into(),
                 last_errno: 0.into(),
                 skips_left: 0.into(),
@@ -166,9 +172,9 @@ impl AddressManager {
         })
     }
 
-    /// Changes the lifetime of fenced IPv6 addresses, from their next renewal on.
-    pub(super) fn set_fenced_ipv6_lifetime(&mut self, lifetime: Duration) {
-        if std::mem::replace(&mut self.fenced_ipv6_lifetime, lifetime) == lifetime {
+    /// Changes the lifetime of fenced addresses, from their next renewal on.
+    pub(super) fn set_fenced_lifetime(&mut self, lifetime: Duration) {
+        if std::mem::replace(&mut self.fenced_lifetime, lifetime) == lifetime {
             return;
         }
         for renewal in self.renewals_by_ifindex_and_address.values() {
@@ -223,21 +229,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_ipv6_addresses_get_a_longer_lifetime() {
-        let skips = |address: &str| {
+    fn only_an_ipv4_address_with_a_prefix_keeps_the_short_lifetime() {
+        let skips = |network: &str| {
             let prepared =
-                PreparedAddress::new(1, address.parse::<IpAddr>().unwrap(), Duration::ZERO);
+                PreparedAddress::with_prefix(1, network.parse().unwrap(), Duration::ZERO, None);
             FencedAddress::new(&prepared, Duration::from_secs(300)).skipped_renewals
         };
-        assert_eq!([skips("192.0.2.1"), skips("2001:db8::1")], [3, 197]);
+        assert_eq!(["192.0.2.1/24", "192.0.2.1/32", "2001:db8::1/64"].map(skips), [3, 197, 197]);
     }
 
     #[test]
-    fn ipv4_renewals_overtake_those_of_ipv6() {
+    fn renewals_of_short_lived_addresses_overtake_the_others() {
         let (sender, queue) = channel();
-        for is_ipv6 in [true, true, false] {
+        for is_short_lived in [false, false, true] {
             let renewal = AddressRenewal {
-                is_ipv6,
+                is_short_lived,
                 address: Mutex::new(None),
                 is_queued: true.into(),
                 last_errno: 0.into(),
@@ -246,6 +252,6 @@ mod tests {
             sender.send(Arc::new(renewal)).unwrap();
         }
         drop(sender);
-        assert!(ipv4_first(queue).map(|it| it.is_ipv6).eq([false, true, true]));
+        assert!(short_lived_first(queue).map(|it| it.is_short_lived).eq([true, false, false]));
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 
 use lvsmesh_core::failover::Posture;
@@ -17,6 +18,7 @@ use lvsmesh_core::vip_engine::hand_back_requests::HandBacks;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
+use super::report_inbox::is_urgent;
 use crate::transport::lease_hmac::LeaseKey;
 
 /// The parameters for holding VIPs without a quorum.
@@ -110,12 +112,28 @@ pub enum LeaseCommand {
     Stop,
 }
 
+impl LeaseCommand {
+    /// Whether the command repeats several times a second, and may wait for the thread's next heartbeat.
+    fn is_routine(&self) -> bool {
+        matches!(self, Self::PathProbes(_) | Self::Probe | Self::InterfacesPolled)
+            || matches!(self, Self::Report(_, report) if !is_urgent(report))
+    }
+}
+
+/// What the lease thread tells the senders of commands.
+#[derive(Debug, Default)]
+struct Rhythm {
+    are_holds_flowing: AtomicBool,
+    wakes_soon: AtomicBool,
+}
+
 /// The sending end of the lease thread's command queue. The queue is unbounded, because only the Raft thread and a few
 /// tasks send, and the lease thread drains it at every wake-up.
 #[derive(Clone, Debug)]
 pub struct LeaseInputs {
     queue: mpsc::Sender<LeaseCommand>,
     wakeup_fd: Arc<EventFd>,
+    rhythm: Arc<Rhythm>,
 }
 
 /// The receiving end of the lease thread's command queue.
@@ -124,6 +142,18 @@ pub struct LeaseReceiver {
     pub queue: mpsc::Receiver<LeaseCommand>,
     /// Becomes readable when a command is sent. A non-blocking read resets it.
     pub wake: Arc<EventFd>,
+    rhythm: Arc<Rhythm>,
+}
+
+impl LeaseReceiver {
+    /// Records whether HOLDs flow, and whether the next one wakes the thread soon enough for routine commands.
+    pub(super) fn set_rhythm(&self, are_holds_flowing: bool, wakes_soon: bool) {
+        self.rhythm.are_holds_flowing.store(are_holds_flowing, Ordering::Relaxed);
+        if self.rhythm.wakes_soon.swap(wakes_soon, Ordering::SeqCst) && !wakes_soon {
+            // A command may have been queued since the last read.
+            let _ = self.wake.write(1);
+        }
+    }
 }
 
 /// Creates the command queue. Call it before starting the lease thread.
@@ -134,8 +164,10 @@ pub struct LeaseReceiver {
 pub fn queue() -> std::io::Result<(LeaseInputs, LeaseReceiver)> {
     let (sender, receiver) = mpsc::channel();
     let wake = Arc::new(EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?);
-    let inputs = LeaseInputs { queue: sender, wakeup_fd: Arc::clone(&wake) };
-    Ok((inputs, LeaseReceiver { queue: receiver, wake }))
+    let rhythm = Arc::<Rhythm>::default();
+    let inputs =
+        LeaseInputs { queue: sender, wakeup_fd: Arc::clone(&wake), rhythm: Arc::clone(&rhythm) };
+    Ok((inputs, LeaseReceiver { queue: receiver, wake, rhythm }))
 }
 
 impl LeaseInputs {
@@ -144,9 +176,18 @@ impl LeaseInputs {
         self.send_command(LeaseCommand::Input(input));
     }
 
-    /// Queues a command and wakes the thread. Never blocks, and does nothing after the thread has exited.
+    /// Whether this node sends HOLDs as the holder, or receives them.
+    pub(crate) fn are_holds_flowing(&self) -> bool {
+        self.rhythm.are_holds_flowing.load(Ordering::Relaxed)
+    }
+
+    /// Queues a command, and wakes the thread unless that can wait. Never blocks, and does nothing after the thread has
+    /// exited.
     pub(crate) fn send_command(&self, order: LeaseCommand) {
-        if self.queue.send(order).is_ok() {
+        let is_routine = order.is_routine();
+        if self.queue.send(order).is_ok()
+            && !(is_routine && self.rhythm.wakes_soon.load(Ordering::SeqCst))
+        {
             // Fails only on counter overflow (2^64 - 2 unread wake-ups), and then the thread is already awake.
             let _ = self.wakeup_fd.write(1);
         }

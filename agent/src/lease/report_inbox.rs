@@ -22,6 +22,10 @@ struct Urgency {
     is_urgent: bool,
 }
 
+pub(super) fn is_urgent(report: &[u8]) -> bool {
+    Urgency::decode(report).is_ok_and(|it| it.is_urgent)
+}
+
 impl ReportInbox {
     /// Queues a report without blocking. If the inbox is locked or full, the report is dropped like a lost datagram.
     pub(super) fn push(&self, report: &[u8]) {
@@ -30,7 +34,7 @@ impl ReportInbox {
         {
             reports.push(report.to_vec());
         }
-        if Urgency::decode(report).is_ok_and(|it| it.is_urgent) {
+        if is_urgent(report) {
             self.urgent.notify_one();
         }
     }

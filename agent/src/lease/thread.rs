@@ -10,6 +10,7 @@
 //! | `datagrams.rs` | sends to the other members, on both paths |
 //! | `handle_commands.rs`, `receive.rs` | turn commands, datagrams and packets into the engine's inputs |
 //! | `named_sets.rs` | heartbeats, tenures and planned moves of named failover sets |
+//! | `rhythm.rs` | what may wait for the next heartbeat |
 //! | `vip_group_setup.rs` | follows the desired groups and their interfaces |
 //! | `socket_opener.rs`, `interface_poller.rs` | run blocking calls on other threads |
 
@@ -20,6 +21,7 @@ mod handle_commands;
 pub(super) mod interface_poller;
 mod named_sets;
 mod receive;
+mod rhythm;
 mod socket_opener;
 mod state;
 mod vip_group_setup;
@@ -144,6 +146,11 @@ impl LeaseThread {
             tracing::warn!("the machine was suspended; giving up the lease");
             self.step(Input::Suspended);
         }
+        // Any step would find the lease older than the ACKs that have waited make it.
+        let are_datagrams_deferred = self.timers.are_datagrams_deferred;
+        if are_datagrams_deferred {
+            self.receive_datagrams();
+        }
         // Reset the eventfd. The non-blocking read fails harmlessly if no wake-up is pending.
         let _ = self.command_receiver.wake.read();
         loop {
@@ -157,7 +164,9 @@ impl LeaseThread {
             }
         }
         self.pass_revision_to_engine();
-        self.receive_datagrams();
+        if !are_datagrams_deferred {
+            self.receive_datagrams();
+        }
         self.step(Input::Lease(lease::Input::Timer));
         let polled_at = self.clock.now();
         self.receive_packets();
@@ -228,8 +237,12 @@ impl LeaseThread {
             deadline = now.after(IDLE_BACKOFF);
         }
 
+        self.publish_rhythm(now);
+        self.timers.are_datagrams_deferred = self.may_read_datagrams_later(now);
+        let datagram_events =
+            if self.timers.are_datagrams_deferred { PollFlags::empty() } else { PollFlags::POLLIN };
         let mut fds = vec![
-            PollFd::new(self.transport.socket.as_fd(), PollFlags::POLLIN),
+            PollFd::new(self.transport.socket.as_fd(), datagram_events),
             PollFd::new(self.command_receiver.wake.as_fd(), PollFlags::POLLIN),
         ];
         let sockets = self.segments.values().flat_map(Segment::socket_fds);

@@ -17,7 +17,7 @@ use super::storage::{LogStore, StoreError};
 use crate::telemetry::peak_gauge::Peak;
 
 /// Time after which an unfinished write is reported as hung.
-const HUNG_WRITE_TIMEOUT: Duration = Duration::from_secs(4);
+pub(crate) const HUNG_WRITE_TIMEOUT: Duration = Duration::from_secs(4);
 
 const WRITE_RETRY_DELAY: Duration = Duration::from_millis(500);
 

@@ -297,6 +297,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 Directive::Pass(ticket) => NodeInput::Pass(ticket),
                 Directive::Drop(ticket) => NodeInput::Drop(ticket),
                 Directive::Campaign => NodeInput::Campaign,
+                Directive::Steady(is_steady) => NodeInput::Steady(is_steady),
                 Directive::StepDown { term } => NodeInput::StepDown { term },
                 Directive::HandOver { term, to } => NodeInput::HandOver { term, to },
             },
@@ -450,7 +451,8 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
             self.sent_to_lease_thread.voters.clone_from(&voters);
             (self.notify_lease)(Input::Voters(voters));
         }
-        let view = RaftView { term: status.term, leader: status.leader, settled: status.settled };
+        let view =
+            RaftView { term: status.term, leader: status.leader, settled: status.is_up_to_date };
         if self.sent_to_lease_thread.raft_view != view {
             self.sent_to_lease_thread.raft_view = view;
             (self.notify_lease)(Input::Raft(view));

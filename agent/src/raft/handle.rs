@@ -1,9 +1,9 @@
 //! The agent's interface to the Raft thread.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lvsmesh_core::command::{AdaptiveStep, Command, Outcome};
@@ -56,6 +56,7 @@ pub struct RaftHandle {
     write_monitor: Arc<WriteMonitor>,
     membership_rejected: Arc<Notify>,
     stopping: Arc<AtomicBool>,
+    ended_streams: Arc<Mutex<BTreeSet<NodeId>>>,
     peer_reported_addresses: Arc<watch::Sender<BTreeMap<NodeId, SocketAddr>>>,
 }
 
@@ -79,6 +80,7 @@ impl RaftHandle {
             write_monitor,
             membership_rejected: Arc::default(),
             stopping: Arc::default(),
+            ended_streams: Arc::default(),
             peer_reported_addresses: Arc::default(),
         }
     }
@@ -340,7 +342,15 @@ impl RaftHandle {
 
     /// Reports that messages to `peer` are being lost.
     pub fn unreachable(&self, peer: NodeId) {
+        if self.status.borrow().voters.contains(&peer) {
+            self.ended_streams.lock().unwrap_or_else(PoisonError::into_inner).insert(peer);
+        }
         self.inbox.send(Job::Unreachable(peer));
+    }
+
+    /// Returns the voters that were reported as [unreachable](Self::unreachable) since the last call.
+    pub(crate) fn take_ended_streams(&self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut self.ended_streams.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Stops the Raft thread after the jobs that are already queued.

@@ -27,6 +27,8 @@ pub(crate) enum Directive {
     Drop(u64),
     /// Start an election.
     Campaign,
+    /// The lease's heartbeats have begun or ceased to show the leader to every voter.
+    Steady(bool),
     /// Step down, if still in `term`.
     StepDown { term: u64 },
     /// Transfer leadership if still in `term`, and step down even if the transfer fails.

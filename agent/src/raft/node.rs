@@ -34,6 +34,7 @@ mod slow_vote_handling;
 mod sole_voter;
 #[cfg(test)]
 mod tests;
+mod unsaved_term;
 mod view;
 mod vote_withholding;
 
@@ -64,10 +65,10 @@ use vote_withholding::{GatedStep, VoteGate, VotePermission};
 /// Interval of Raft heartbeats, which propagate the commit index. Failure detection uses the lease's own heartbeats.
 const HEARTBEAT_TICKS: usize = 10;
 const TRANSFER_TIMEOUT_TICKS: usize = 30;
-/// Learner count above which each learner gets only one in [`LEARNER_HEARTBEAT_DIVISOR`] heartbeats. Learners get
+/// Learner count above which each learner gets a heartbeat only every [`THROTTLED_HEARTBEAT_TICKS`]. Learners get
 /// entries as soon as they are committed, so heartbeats only repair losses.
 const LEARNER_THROTTLE_THRESHOLD: usize = 20;
-const LEARNER_HEARTBEAT_DIVISOR: u64 = 10;
+const THROTTLED_HEARTBEAT_TICKS: u64 = 100;
 /// Base timeout after which an unacknowledged snapshot is sent again.
 const SNAPSHOT_TIMEOUT_TICKS: u64 = 500;
 /// Snapshot bytes that add one tick to the snapshot timeout, assuming a 1 Mbit/s link. A lost connection is reported
@@ -116,6 +117,12 @@ pub struct Node<S: LogStore> {
     status_key: Option<view::StatusKey>,
     /// Tick since which the commit or applied index has been ahead of the store.
     unsaved_since_tick: Option<u64>,
+    /// Whether the term or the vote is ahead of the store.
+    is_term_unsaved: bool,
+    /// Whether the lease's heartbeats show the leader to every voter.
+    is_steady: bool,
+    /// Tick of the last heartbeat that this leader has sent at the slow rate, or at which that rate began.
+    slow_heartbeat_tick: Option<u64>,
     /// The term in which this node started a leadership transfer, while that transfer is in progress.
     handover_term: Option<u64>,
     election_backoff: election_backoff::ElectionBackoff,
@@ -192,6 +199,9 @@ impl<S: LogStore> Node<S> {
             conf_change_count: 0,
             status_key: None,
             unsaved_since_tick: None,
+            is_term_unsaved: false,
+            is_steady: false,
+            slow_heartbeat_tick: None,
             handover_term: None,
             election_backoff: election_backoff::ElectionBackoff::default(),
             wrote_in_flush: false,
@@ -246,6 +256,7 @@ impl<S: LogStore> Node<S> {
             NodeInput::Campaign => self.campaign(effects),
             NodeInput::Pass(ticket) => self.run_gated_step(ticket, effects),
             NodeInput::Drop(ticket) => self.vote_gate.discard(ticket),
+            NodeInput::Steady(is_steady) => self.is_steady = is_steady,
             NodeInput::StepDown { term } => self.step_down(term),
             NodeInput::HandOver { term, to } => self.hand_over(term, to),
             NodeInput::SetPriority(_) if self.stopping => {}
@@ -345,7 +356,7 @@ impl<S: LogStore> Node<S> {
     fn tick(&mut self) {
         self.ticks += 1;
         if self.is_leader() {
-            self.raw.tick();
+            self.tick_leader();
             self.status_key = None;
         }
         self.step_down_if_transfer_ended();
@@ -687,9 +698,9 @@ impl<S: LogStore> Node<S> {
             effects.push(NodeEffect::Restore { index, data: snapshot.data.clone() });
         }
         let entries = ready.take_entries();
-        if ready.must_sync() || !entries.is_empty() || snapshot.is_some() {
+        if self.must_write_hard_state(&ready) || !entries.is_empty() || snapshot.is_some() {
             self.persist(Batch { snapshot, entries, ..Batch::default() })?;
-        } else if ready.hs().is_some() {
+        } else if ready.hs().is_some() && !ready.must_sync() {
             self.unsaved_since_tick.get_or_insert(self.ticks);
         }
         let messages = ready.take_persisted_messages();
@@ -717,7 +728,7 @@ impl<S: LogStore> Node<S> {
             batch.applied = Some(self.raw.raft.raft_log.applied());
         }
         self.write_with_retry(|store| store.write(&batch))?;
-        self.unsaved_since_tick = None;
+        (self.unsaved_since_tick, self.is_term_unsaved) = (None, false);
         Ok(())
     }
 
@@ -861,8 +872,9 @@ impl<S: LogStore> Node<S> {
                 && learners.contains(&message.to)
             {
                 // Stagger by node ID, so that not all learners get a heartbeat at once.
-                if !(self.ticks / HEARTBEAT_TICKS as u64 + message.to)
-                    .is_multiple_of(LEARNER_HEARTBEAT_DIVISOR)
+                let interval = self.heartbeat_interval();
+                if !(self.ticks / interval + message.to)
+                    .is_multiple_of(THROTTLED_HEARTBEAT_TICKS / interval)
                 {
                     continue;
                 }

@@ -45,6 +45,9 @@ pub struct RaftStatus {
     pub leading: bool,
     /// Whether this node is the leader and has committed an entry of its own term.
     pub settled: bool,
+    /// Whether this node is the leader and has applied every entry of earlier terms. It then has the newest document
+    /// and voters, although it may not have committed anything yet.
+    pub is_up_to_date: bool,
     /// Whether this node is the leader and a majority of the voters, itself included, is recently active. A leader
     /// without a quorum commits nothing, but does not step down by itself.
     pub backed: bool,

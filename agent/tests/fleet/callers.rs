@@ -22,10 +22,10 @@ use crate::{WAIT_TIMEOUT, builtin_ca, roles};
 /// except to join or renew.
 const ACCESS_TABLE: &str = "
     director witness server: Raft Greet Self Report StatusReports Foresee Recall Resign Ping Rejoin HashState
-    director witness server: FetchLeaseKey LastChecks PreviewDetails
-    director: WatchSelf Announce Probe SecondOpinion SyncLog Compare Order Merge ReportRoutes Entrust Consent SendSyns
+    director witness server: FetchLeaseKey LastChecks PreviewDetails SyncLog
+    director: WatchSelf Announce Probe SecondOpinion Compare Order Merge ReportRoutes Entrust Consent SendSyns
     director witness server: ProbeService
-    director: ReportRevert TryChange
+    director: ReportRevert TryChange CopyConnections
     director witness server removed replaced unassigned other-fleet: Join Enrol Renew
     director witness server: Get Plan Status WatchTraffic Explain History ListEvents WatchEvents Watch Version Trace
     director witness server: ListIpvs ListIpvsConnections GetIpvsConfig Examine Describe ListCertificates WhoAmI

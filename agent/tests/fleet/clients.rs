@@ -29,7 +29,7 @@ fn channel(agent: &Agent) -> Channel {
 }
 
 const fn watch_request_after(revision: u64) -> StatusRequest {
-    StatusRequest { after: Some(revision), pool_servers: false }
+    StatusRequest { after: Some(revision), pool_servers: false, test_disks: false }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -30,7 +30,9 @@ pub use services::services_left_without_servers;
 pub use simulation::{Simulation, simulate};
 pub use standbys::{lost_standby_warnings, no_standby_notes};
 pub(crate) use successions::{Succession, successions};
-pub use trying::{Assignment, Findings, ServerProbes, Syn, TryPlan, TryResults};
+pub use trying::{Assignment, Findings, ServerProbes, TryPlan, TryResults};
+
+pub use crate::packet::syn::Syn;
 pub use usage::{NeededDetails, OpenConnections, Usage};
 
 use crate::command::{Command, Outcome, Readiness, Rejection};

@@ -19,7 +19,7 @@ use crate::vrrp::no_quorum_fallback::{Policy, Takeover};
 /// Interval between controller steps. Each step sends a fitness report.
 pub const TICK: Duration = Duration::from_millis(250);
 /// Interval between test writes to a voter's Raft log.
-pub const DISK_TEST_INTERVAL: Duration = Duration::from_secs(5);
+pub const DISK_TEST_INTERVAL: Duration = Duration::from_mins(1);
 /// Time allowed for a handover before a faulty holder lowers its advert priority.
 const MOVE_GRACE: Duration = Duration::from_secs(2);
 /// Time after its start or recovery during which a director does not preempt.

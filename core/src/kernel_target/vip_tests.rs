@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use super::local_discovery::services_using;
-use crate::change::preview::Syn;
 use crate::command::Discovered;
 use crate::model::{Forwarding, Pool, RealServer};
+use crate::packet::syn::Syn;
 use crate::state::State;
 use crate::version::Feature;
 

@@ -289,6 +289,13 @@ impl Lease {
         self.pending_relinquish = Some(relinquish).filter(|relinquish| relinquish.sends_left > 0);
     }
 
+    pub(super) fn wait_for_first_commit(&mut self, now: Mono) {
+        let is_waiting = |it: &&mut Tenure| it.phase == Phase::Asking && it.lease_until.is_some();
+        if let Some(tenure) = self.tenure.as_mut().filter(is_waiting) {
+            tenure.give_up_at = tenure.give_up_at.max(now.after(self.config.timing.patience));
+        }
+    }
+
     pub(super) fn handle_table_ready(&mut self, epoch: u64) {
         if let Some(tenure) = self.tenure.as_mut()
             && tenure.term == epoch

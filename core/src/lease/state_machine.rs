@@ -1,5 +1,7 @@
 //! Entry points of the lease state machine: input dispatch, the next deadline, and the status.
 
+use std::time::Duration;
+
 use super::adaptive_timing::RenewalHistory;
 use super::holder::Ack;
 use super::state::CampaignTimers;
@@ -41,6 +43,28 @@ impl Lease {
         self.tenure.is_some() && self.voters.get(node).is_some_and(has_valid_promise)
     }
 
+    /// Returns the interval of the HOLDs that this node sends as the holder, or has just answered.
+    #[must_use]
+    pub fn heartbeat_interval(&self, now: Mono) -> Option<Duration> {
+        if self.may_emit(now) {
+            return Some(self.span().beat);
+        }
+        let promise = self.campaign_timers.holder_promise_duration;
+        let is_fresh = self.granted_promise.is_some_and(|it| it.until.remaining(now) > promise / 2);
+        (is_fresh && self.tenure.is_none()).then(|| Span::from_promise(promise).beat)
+    }
+
+    /// Whether HOLDs flow, and as far as this node knows, to every voter. Raft then needs few heartbeats of its own.
+    #[must_use]
+    pub fn is_steady(&self, now: Mono) -> bool {
+        let acked_since = Some(now.before(self.span().promise / 2));
+        let has_acked =
+            |it: &Voter| it.id == self.config.id || it.acked_hold_sent_at >= acked_since;
+        self.heartbeat_interval(now).is_some()
+            && (self.tenure.is_none()
+                || (self.voters.len() > 1 && self.voters.iter().all(has_acked)))
+    }
+
     /// Processes one input, and replaces the contents of `out` with the effects to perform, in order.
     ///
     /// `now` must not decrease between calls without an [`Input::Suspended`].
@@ -59,6 +83,7 @@ impl Lease {
             Input::Standing(standing) => self.handle_eligibility_and_rank(now, standing, out),
             Input::Gate(request) => self.handle_vote_gate_request(now, request, out),
             Input::TableReady { epoch } => self.handle_table_ready(epoch),
+            Input::CommitPending => self.wait_for_first_commit(now),
             Input::Abdicate { successor } => self.abdicate(now, successor, out),
             Input::Ask(span) => self.desired_durations = span,
             Input::ReleaseMargin(margin) => self.set_release_margin(now, margin),

@@ -1,13 +1,8 @@
-//! Decides which members a joining machine may replace: the one with its name, and those at its address.
-
-use std::collections::BTreeSet;
-use std::net::IpAddr;
+//! Decides whether a joining machine may replace the member that has its name.
 
 use crate::command::Candidate;
-use crate::model::{Member, NodeId};
+use crate::model::Member;
 use crate::pki::join_tokens::Token;
-use crate::state::State;
-use crate::version::Feature;
 
 /// How a join was started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,36 +36,6 @@ pub fn may_replace(
             JoinMode::Command => token.is_none_or(is_for_one),
             JoinMode::Replace => true,
         }
-}
-
-/// Returns the real servers whose place `candidate` takes if their agents are not running. `from` is the address from
-/// which it connects, and so the only one that it has proved to have.
-///
-/// A member of the same name is that machine with a new disk, and keeps its drains. An autoscaler that names machines
-/// after their addresses is the exception.
-#[must_use]
-pub fn predecessors<'a>(
-    state: &'a State,
-    voters: &BTreeSet<NodeId>,
-    candidate: &Candidate,
-    from: IpAddr,
-    mode: JoinMode,
-    token: Option<&Token>,
-) -> Vec<&'a Member> {
-    if !state.allows(Feature::SHARED_FLEET) || !candidate.addresses.contains(&from) {
-        return Vec::new();
-    }
-    let is_other_machine = |member: &Member| {
-        member.name != candidate.name || (member.is_ephemeral && mode != JoinMode::Replace)
-    };
-    let is_predecessor = |member: &&Member| {
-        member.addresses.contains(&from)
-            && !member.is_director()
-            && !voters.contains(&member.id)
-            && is_other_machine(member)
-            && token.is_none_or(|token| token.may_replace(member))
-    };
-    state.members().filter(is_predecessor).collect()
 }
 
 #[cfg(test)]

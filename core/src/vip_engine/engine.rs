@@ -431,9 +431,9 @@ impl Engine {
 
     /// Passes a sign of a leader, which is `Asked` or `Contact`, to the groups of the default set.
     pub(super) fn hear_leader(&mut self, now: Mono, input: FallbackInput, out: &mut Vec<Effect>) {
-        for (id, group) in self.groups.iter_mut().filter(|(_, group)| group.is_in_default_set()) {
-            group.hear_leader(input, &mut Context { now, settings: &self.settings, id: *id, out });
-        }
+        self.groups.hear_leader(now, input, |id, group| {
+            group.hear_leader(input, &mut Context { now, settings: &self.settings, id, out });
+        });
     }
 
     pub(super) fn for_each_default_group(

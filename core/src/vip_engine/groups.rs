@@ -5,6 +5,7 @@
 //! - The [`Overview`] of a group is computed again only after a borrow. It depends on nothing but the group, not even
 //!   on the time.
 //! - A group *rests* while a [`Tick`] would only advance its timestamps. It gets the last tick before the next borrow.
+//!   If it is also *passive*, the same goes for the signs of a leader.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ pub(super) struct Groups {
     last_tick: Tick,
     /// Whether every group rests.
     are_all_resting: bool,
+    signs: LeaderSigns,
 }
 
 #[derive(Debug)]
@@ -29,6 +31,18 @@ struct Entry {
     group: Box<Group>,
     overview: OnceCell<Overview>,
     is_resting: bool,
+    /// For a passive group: the number of signs of a leader that it has had.
+    passive_since: Option<u64>,
+}
+
+/// The signs of a leader that passive groups have missed.
+#[derive(Clone, Copy, Debug, Default)]
+struct LeaderSigns {
+    count: u64,
+    /// The number and time of the last heartbeat of the lease.
+    last_asked: (u64, Mono),
+    /// The same for the last sign of either kind.
+    last_contact: (u64, Mono),
 }
 
 /// What every timer tells the groups.
@@ -107,7 +121,16 @@ impl Entry {
         self.overview.get_or_init(|| Overview::of(&self.group))
     }
 
-    fn wake(&mut self, last_tick: Tick) -> &mut Group {
+    fn wake(&mut self, last_tick: Tick, signs: LeaderSigns) -> &mut Group {
+        if let Some(since) = self.passive_since.take() {
+            let last = [
+                (signs.last_asked, FallbackInput::Asked),
+                (signs.last_contact, FallbackInput::Contact),
+            ];
+            for ((_, at), input) in last.into_iter().filter(|((number, _), _)| *number > since) {
+                self.group.catch_up_with_leader(at, input);
+            }
+        }
         if std::mem::take(&mut self.is_resting) {
             self.group.catch_up(last_tick);
         }
@@ -149,7 +172,12 @@ impl Groups {
 
     pub(super) fn insert(&mut self, id: GroupId, group: Group) {
         self.note_change();
-        let entry = Entry { group: Box::new(group), overview: OnceCell::new(), is_resting: false };
+        let entry = Entry {
+            group: Box::new(group),
+            overview: OnceCell::new(),
+            is_resting: false,
+            passive_since: None,
+        };
         self.entries.insert(id, entry);
     }
 
@@ -160,14 +188,14 @@ impl Groups {
 
     pub(super) fn get_mut(&mut self, id: &GroupId) -> Option<&mut Group> {
         self.note_change();
-        let last_tick = self.last_tick;
-        self.entries.get_mut(id).map(|entry| entry.wake(last_tick))
+        let (last_tick, signs) = (self.last_tick, self.signs);
+        self.entries.get_mut(id).map(|entry| entry.wake(last_tick, signs))
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&GroupId, &mut Group)> {
         self.note_change();
-        let last_tick = self.last_tick;
-        self.entries.iter_mut().map(move |(id, entry)| (id, entry.wake(last_tick)))
+        let (last_tick, signs) = (self.last_tick, self.signs);
+        self.entries.iter_mut().map(move |(id, entry)| (id, entry.wake(last_tick, signs)))
     }
 
     /// Runs `deliver` on the groups that do not rest, and on all if the state of the lease has changed.
@@ -181,10 +209,34 @@ impl Groups {
         for (id, entry) in &mut self.entries {
             if !(entry.is_resting && is_repetition) {
                 self.overview.take();
-                deliver(*id, entry.wake(last_tick));
+                deliver(*id, entry.wake(last_tick, self.signs));
                 entry.is_resting = entry.group.may_rest(tick);
                 self.are_all_resting &= entry.is_resting;
+                let is_passive = entry.is_resting
+                    && tick.lease_input.is_none()
+                    && entry.group.never_takes_over();
+                entry.passive_since = is_passive.then_some(self.signs.count);
             }
+        }
+    }
+
+    /// Records a sign of a leader, and runs `deliver` on the groups of the default set that are not passive.
+    pub(super) fn hear_leader(
+        &mut self,
+        now: Mono,
+        input: FallbackInput,
+        mut deliver: impl FnMut(GroupId, &mut Group),
+    ) {
+        for (id, entry) in &mut self.entries {
+            if entry.passive_since.is_none() && entry.group.is_in_default_set() {
+                (self.overview, self.are_all_resting) = (OnceCell::new(), false);
+                deliver(*id, entry.wake(self.last_tick, self.signs));
+            }
+        }
+        self.signs.count += 1;
+        self.signs.last_contact = (self.signs.count, now);
+        if input == FallbackInput::Asked {
+            self.signs.last_asked = self.signs.last_contact;
         }
     }
 

@@ -46,7 +46,7 @@ impl PreviousRun {
         Self { was_holding, started_at: now, lifetime: FENCED_LIFETIME }
     }
 
-    /// Records the lifetime that a holder gives the IPv6 addresses of the current groups. If that exceeds the usual one,
+    /// Records the lifetime that a holder gives the addresses of the current groups. If that exceeds the usual one,
     /// the previous run may have had more addresses, and so have used the longest.
     pub fn expect_lifetime(&mut self, lifetime: Duration) {
         if lifetime > FENCED_LIFETIME {

@@ -10,10 +10,10 @@ use crate::model::{Attach, Vip};
 
 /// The usual lifetime of an address behind the egress filter.
 pub const FENCED_LIFETIME: Duration = Duration::from_secs(10);
-/// The longest lifetime of an IPv6 address behind the egress filter.
+/// The longest lifetime of an address behind the egress filter.
 pub(super) const LONG_FENCED_LIFETIME: Duration = Duration::from_mins(5);
 /// Renewing this many IPv6 addresses every two seconds takes a few percent of a core.
-const MAX_OFTEN_RENEWED_IPV6_ADDRESSES: u64 = 512;
+const MAX_OFTEN_RENEWED_ADDRESSES: u64 = 512;
 
 /// The number of addresses that a director without the egress filter can remove before another gets the lease.
 const MAX_UNFENCED_ADDRESSES: usize = 256;
@@ -26,12 +26,11 @@ fn attached<'a>(vips: impl Iterator<Item = &'a Vip>) -> impl Iterator<Item = &'a
     vips.filter(|vip| vip.attach == Attach::Address).flat_map(|vip| &vip.addresses)
 }
 
-/// Returns the lifetime that a holder of `vips` gives an IPv6 address behind the egress filter. It grows like the cost
-/// of renewing them all. An IPv4 address always has [`FENCED_LIFETIME`].
-pub fn fenced_ipv6_lifetime<'a>(vips: impl Iterator<Item = &'a Vip>) -> Duration {
-    let count = attached(vips).filter(|address| address.is_ipv6()).count() as u64;
-    let seconds =
-        FENCED_LIFETIME.as_secs() * count.pow(2) / MAX_OFTEN_RENEWED_IPV6_ADDRESSES.pow(2);
+/// Returns the lifetime that a holder of `vips` gives an address behind the egress filter. It grows like the cost of
+/// renewing them all.
+pub fn fenced_lifetime<'a>(vips: impl Iterator<Item = &'a Vip>) -> Duration {
+    let count = attached(vips).count() as u64;
+    let seconds = FENCED_LIFETIME.as_secs() * count.pow(2) / MAX_OFTEN_RENEWED_ADDRESSES.pow(2);
     Duration::from_secs(seconds).clamp(FENCED_LIFETIME, LONG_FENCED_LIFETIME)
 }
 

@@ -53,7 +53,7 @@ fn claim_waits_for_the_ipvs_table_and_enough_remaining_lease() {
 }
 
 #[test]
-fn leader_programs_ipvs_only_after_committing_an_entry_of_its_term() {
+fn leader_programs_ipvs_only_after_applying_the_entries_of_earlier_terms() {
     let mut node = Node::director(3);
     node.step_at(1000, uncommitted_view(5, Some(ME)));
     assert_eq!(node.step_at(1001, datagram_from(X, ack(5, 1, 1000))), vec![]);
@@ -407,4 +407,29 @@ fn expired_holder_stops_retrying_when_it_votes_or_gets_a_release_margin() {
     let mut node = Node::holder_stalled_until(1190);
     let effects = node.step_at(1191, Input::ReleaseMargin(duration_ms(10)));
     assert_eq!(effects.first(), Some(&EXPIRED_RELEASE));
+}
+
+#[test]
+fn leader_keeps_its_lease_for_a_slow_first_commit_only_while_that_is_reported_as_pending() {
+    let gives_up_at = |reported_until: u64| {
+        let mut node = Node::director(3);
+        node.step_at(1000, uncommitted_view(5, Some(ME)));
+        (1000..20_000).step_by(25).find(|&at| {
+            node.step_at(at, Input::Timer);
+            node.step_at(at + 1, datagram_from(X, ack(5, 1, at)));
+            if at < reported_until {
+                node.step_at(at + 2, Input::CommitPending);
+            }
+            node.lease.status(ms(at + 2)).phase.is_none()
+        })
+    };
+    assert_eq!([0, 10_000].map(gives_up_at), [Some(3000), Some(12_000)]);
+}
+
+#[test]
+fn holder_is_steady_only_while_every_voter_answers() {
+    let mut node = Node::holder();
+    assert!(!node.lease.is_steady(ms(1003)));
+    node.step_at(1003, datagram_from(Y, ack(5, 1, 1000)));
+    assert_eq!([1003, 1101].map(|at| node.lease.is_steady(ms(at))), [true, false]);
 }

@@ -11,7 +11,8 @@ use netlink_packet_route::address::AddressMessage;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use netlink_sys::Socket;
 
-use super::{Interface, dump_links, hardware_address, local_address, send_request};
+use super::address_list::{self, ListedAddress};
+use super::{Interface, Responses, dump_links, exchange, hardware_address};
 
 /// Lists all addresses in the calling thread's network namespace, each with the index of its interface. getifaddrs(3)
 /// cannot do that, because it reports an address's label in place of its interface.
@@ -20,13 +21,20 @@ use super::{Interface, dump_links, hardware_address, local_address, send_request
 ///
 /// If the process has no file descriptors left, or the request fails.
 pub fn machine_addresses() -> io::Result<Vec<(u32, IpNet)>> {
+    let listed = address_list::current().or_else(|outdated| {
+        let Responses { items, is_interrupted } = dump_addresses()?;
+        let listed = items.into();
+        if !is_interrupted {
+            address_list::store(outdated, &listed);
+        }
+        io::Result::Ok(listed)
+    })?;
+    Ok(listed.iter().map(|it| (it.index, it.network)).collect())
+}
+
+pub(super) fn dump_addresses() -> io::Result<Responses<ListedAddress>> {
     let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
-    let messages = send_request(&Socket::new(NETLINK_ROUTE)?, request, NLM_F_DUMP)?;
-    let parse = |message: RouteNetlinkMessage| {
-        let RouteNetlinkMessage::NewAddress(message) = message else { return None };
-        Some((message.header.index, local_address(&message)?))
-    };
-    Ok(messages.into_iter().filter_map(parse).collect())
+    exchange(&Socket::new(NETLINK_ROUTE)?, request, NLM_F_DUMP, |it| ListedAddress::parse(&it))
 }
 
 /// Lists all interfaces in the calling thread's network namespace, by name.

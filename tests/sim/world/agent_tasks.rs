@@ -192,7 +192,7 @@ impl World {
         let holds = (0..NETWORK_COUNT).any(|network| self.claims_group(node, network));
         let applies_locally = holds && !self.is_rule_disabled(DisabledRule::Serving);
         let agent = self.machines[node].agent.as_ref().expect("it runs");
-        let can_commit = agent.last_lease_inputs.raft_view.settled
+        let can_commit = agent.last_lease_inputs.has_committed
             && agent.raft.view().backed
             && !self.has_log_failed(node);
         let state = agent.state.clone();

@@ -16,6 +16,7 @@ use lvsmesh_core::failover::{
     Reports, Route, Step,
 };
 use lvsmesh_core::fleet::peer_paths::PeerPaths;
+use lvsmesh_core::lease::MAX_FIRST_COMMIT_WAIT;
 use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::{Failback, NodeId, SetName};
 use lvsmesh_core::node_fault::NodeFault;
@@ -56,6 +57,7 @@ pub(super) struct FailoverState {
     last_received_at: [Time; NETWORK_COUNT],
     peer_reached_at: [Time; NODE_COUNT],
     disk_tested_at: Time,
+    commit_pending_since: Option<Time>,
     pub(super) stopping: bool,
 }
 
@@ -84,6 +86,7 @@ impl FailoverState {
             last_received_at: [now; NETWORK_COUNT],
             peer_reached_at: [now; NODE_COUNT],
             disk_tested_at: now,
+            commit_pending_since: None,
             stopping: false,
         }
     }
@@ -207,7 +210,28 @@ impl World {
         (own_view, Local { leader, rival, deaf: false, promise })
     }
 
+    /// Lets a leader wait for its first commit while its own write is done, and a majority is reachable.
+    fn report_pending_commit(&mut self, node: usize) {
+        let (now, status) = (self.now, self.raft_status(node).clone());
+        let since = &mut self.tasks_mut(node).failover.commit_pending_since;
+        *since = (status.leading && !status.is_up_to_date).then(|| since.unwrap_or(now));
+        let is_recent = since.is_some_and(|since| now < since + nanos(MAX_FIRST_COMMIT_WAIT));
+        let reached = status
+            .voters
+            .iter()
+            .map(|id| node_index(*id))
+            .filter(|other| *other == node || self.can_reach(Plane::Raft, node, *other));
+        let has_majority = reached.count() > status.voters.len() / 2;
+        if is_recent
+            && has_majority
+            && self.machines[node].agent.as_ref().is_some_and(|it| it.busy_until <= now)
+        {
+            self.queue_lease_input(node, lvsmesh_core::lease::Input::CommitPending);
+        }
+    }
+
     pub(super) fn step_failover_controller(&mut self, node: usize) {
+        self.report_pending_commit(node);
         if self.now >= self.tasks_mut(node).failover.disk_tested_at + nanos(DISK_TEST_INTERVAL)
             && !self.is_rule_disabled(DisabledRule::Electability)
         {

@@ -45,7 +45,7 @@ impl World {
             let agent = machine.agent.as_ref().expect("it leads");
             let local = machine.clock.local_time(self.now);
             let has_lease = agent.engine.lease().lease_until().is_some_and(|until| until > local);
-            let settled = agent.last_lease_inputs.raft_view.settled
+            let settled = agent.last_lease_inputs.has_committed
                 && agent.last_lease_inputs.raft_view.leader == Some(machine.id);
             if settled && (has_lease || self.reads_without_lease) {
                 self.checker.check_read(node, agent.state.applied())?;

@@ -90,11 +90,17 @@ impl World {
         }
         let machine = &mut self.machines[node];
         let agent = machine.agent.as_mut().expect("only events kill");
+        let is_steady =
+            agent.engine.lease().is_steady(local) && agent.engine.named_sets().next().is_none();
+        let was_steady = std::mem::replace(&mut agent.last_lease_inputs.is_steady, is_steady);
         let deadline = machine.clock.true_time(agent.engine.deadline());
         if let Some(at) = deadline.filter(|at| *at < agent.next_timer_at) {
             agent.next_timer_at = at;
             let incarnation = machine.incarnation;
             self.schedule(at, Event::LeaseTimer { node, incarnation, at });
+        }
+        if is_steady != was_steady {
+            self.queue_raft_input(node, NodeInput::Steady(is_steady));
         }
         Ok(())
     }

@@ -137,7 +137,7 @@ pub(crate) const RPCS: [Rpc; 80] = [
     Rpc { path: "/lvsmesh.internal.v1.Peer/Consent",           access: Director,            span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/ReportRevert",      access: Director,            span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/ReportRoutes",      access: Director,            span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/SyncLog",           access: DirectorOrLeader,    span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/SyncLog",           access: Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Ping",              access: Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Rejoin",            access: Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/HashState",         access: Member,              span: None },

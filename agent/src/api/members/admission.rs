@@ -4,8 +4,9 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use lvsmesh_core::command::{Candidate, Command, Outcome, Rejection};
+use lvsmesh_core::fleet::departures::predecessors;
 use lvsmesh_core::fleet::peer_identity::Identified;
-use lvsmesh_core::membership::{JoinMode, may_replace, predecessors};
+use lvsmesh_core::membership::{JoinMode, may_replace};
 use lvsmesh_core::model::{Member, NodeId, Role};
 use lvsmesh_core::pki::join_tokens::{Token, TokenRefusal};
 use lvsmesh_core::state::State;

@@ -19,6 +19,7 @@ use crate::api::reads::{
 use crate::api::traffic::{drain, drain_director, failover, overrides, push_pool_members};
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
+use crate::fleet::reports::disk_test::test_voter_disks;
 use crate::status::watch_limit::WatchLimit;
 use crate::status::{ipvs_table, traffic, watch};
 use crate::ui;
@@ -107,6 +108,9 @@ implement_service!(
             &self,
             request: Request<StatusRequest>,
         ) -> Result<StatusResponse, CallError> {
+            if request.get_ref().test_disks {
+                test_voter_disks(&self.handles.fleet).await;
+            }
             Ok(watch::query_status(&self.handles.fleet, request.get_ref().pool_servers).await)
         }
 

@@ -1,14 +1,17 @@
 //! Tests the gRPC and lease ports of the other voters. Followers send each other nothing until the leader fails, which
 //! is too late to discover a firewall.
+//!
+//! The path probes show that the lease port is open, and an open Raft stream that the gRPC port is. So a voter is
+//! pinged only when one of them is missing, or if it leads: a stream takes 5 s to time out.
 
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use lvsmesh_core::model::{Member, NodeId};
-use lvsmesh_proto::internal::v1::{Links, PingRequest};
-use tokio::time::timeout;
-use tonic::Code;
+use lvsmesh_core::model::NodeId;
+use lvsmesh_core::version::Feature;
+use lvsmesh_proto::internal::v1::Links;
 
+use crate::fleet::calls::ping::responds_to_ping;
 use crate::fleet::handle::FleetHandle;
 use crate::lease::LeaseCommand;
 
@@ -22,7 +25,7 @@ pub(super) struct LinkTester {
     consecutive_failures: BTreeMap<NodeId, FailureCounts>,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct FailureCounts {
     failed_grpc_pings: u32,
     missed_udp_probes: u32,
@@ -30,14 +33,29 @@ struct FailureCounts {
 
 impl LinkTester {
     /// Tests each link once, and returns the broken links. Returns `None` until enough rounds have run to detect one.
-    pub(super) async fn run_round(&mut self, fleet: &FleetHandle) -> Option<Links> {
+    pub(super) async fn run_round(
+        &mut self,
+        fleet: &FleetHandle,
+        uses_path_probes: bool,
+    ) -> Option<Links> {
         let (state, voters) = (fleet.applied_state(), fleet.raft.status.borrow().voters.clone());
-        fleet.lease.inputs.send_command(LeaseCommand::Probe);
+        // 0.10.0 takes the absence of this probe for a broken link.
+        let is_quiet = uses_path_probes && state.allows(Feature::QUIET_VOTERS);
+        if !is_quiet {
+            fleet.lease.inputs.send_command(LeaseCommand::Probe);
+        }
+        let (leader, ended_streams) =
+            (fleet.raft.status.borrow().leader, fleet.raft.take_ended_streams());
+        let is_in_doubt = |id: NodeId| {
+            let has_failed = self.consecutive_failures.get(&id) != Some(&FailureCounts::default());
+            !is_quiet || has_failed || leader == Some(id) || ended_streams.contains(&id)
+        };
         let others =
             voters.iter().filter(|id| **id != fleet.identity.id).filter_map(|id| state.member(*id));
-        let ping_results =
-            join_all(others.map(async |member| (member.id, responds_to_ping(fleet, member).await)))
-                .await;
+        let ping_results = join_all(others.map(async |member| {
+            (member.id, !is_in_doubt(member.id) || responds_to_ping(fleet, member).await)
+        }))
+        .await;
         let probe_senders = fleet.lease.counters.probe_senders.take();
         let previous = std::mem::take(&mut self.consecutive_failures);
         for (id, responded) in ping_results {
@@ -61,14 +79,5 @@ impl LinkTester {
             uncalled: broken(|it| it.failed_grpc_pings),
             silent_voters: broken(|it| it.missed_udp_probes),
         })
-    }
-}
-
-async fn responds_to_ping(fleet: &FleetHandle, member: &Member) -> bool {
-    let mut peer = fleet.channels.peer_client(member);
-    match timeout(fleet.timeouts.answer, peer.ping(PingRequest::default())).await {
-        Ok(Ok(_)) => true,
-        Ok(Err(status)) => status.code() == Code::PermissionDenied,
-        Err(_) => false,
     }
 }

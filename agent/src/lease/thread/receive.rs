@@ -69,6 +69,7 @@ impl LeaseThread {
             let own_incarnation = self.transport.spare_paths.own_incarnation;
             let Some(datagram) = open_copy(&buffer[..length], own_incarnation) else { continue };
             if let Some(probe) = self.transport.authenticator.read_path_probe(datagram) {
+                self.outputs.counters.probe_senders.record(probe.sender);
                 self.outputs.counters.path_probes.push(self.clock.now(), probe);
                 continue;
             }

@@ -134,6 +134,10 @@ pub(super) struct LoopTimers {
     pub(super) stopping_since: Option<Mono>,
     /// Whether the last wait had an overdue deadline and no ready socket, which suggests a busy loop.
     pub(super) may_be_spinning: bool,
+    /// Whether the last wait ignored the lease socket.
+    pub(super) are_datagrams_deferred: bool,
+    /// What the Raft thread was last told with [`Directive::Steady`].
+    pub(super) is_steady: bool,
     pub(super) should_exit: bool,
 }
 
@@ -230,6 +234,8 @@ impl LeaseThread {
                 filter_extended_for: None,
                 stopping_since: None,
                 may_be_spinning: false,
+                are_datagrams_deferred: false,
+                is_steady: false,
                 should_exit: false,
             },
             clock,

@@ -7,9 +7,7 @@ use std::time::Duration;
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::node_fault;
 use lvsmesh_core::vip_engine::hand_back_requests::HandBacks;
-use lvsmesh_core::vip_engine::{
-    Cleanup, Group, GroupId, Input, LocalAddresses, fenced_ipv6_lifetime,
-};
+use lvsmesh_core::vip_engine::{Cleanup, Group, GroupId, Input, LocalAddresses, fenced_lifetime};
 use lvsmesh_kernel::host_addresses;
 use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 
@@ -229,8 +227,8 @@ impl LeaseThread {
     }
 
     fn install(&mut self, mut setup: Setup) {
-        let lifetime = fenced_ipv6_lifetime(setup.groups.iter().map(|(vip, _)| vip));
-        self.kernel.address_manager.set_fenced_ipv6_lifetime(lifetime);
+        let lifetime = fenced_lifetime(setup.groups.iter().map(|(vip, _)| vip));
+        self.kernel.address_manager.set_fenced_lifetime(lifetime);
         self.previous_run.expect_lifetime(lifetime);
         self.clean_up_after_previous_run(&mut setup);
         // Release removed groups first, because one of their addresses may now belong to another group.

@@ -84,7 +84,9 @@ impl ElectionBackoff {
     ) -> bool {
         let election_decided = raft.term >= self.election_term && raft.commit_to_current_term();
         let (latency, persisted_term) = self.last_write_latency_and_term;
-        let term_write_pending = latency > 0 && raft.term > persisted_term;
+        // A term that has neither a vote nor a leader is not written.
+        let has_candidate = raft.vote != raft::INVALID_ID || raft.leader_id != raft::INVALID_ID;
+        let term_write_pending = latency > 0 && raft.term > persisted_term && has_candidate;
         (now < self.backoff_until || term_write_pending)
             && !election_decided
             && self.handover_target != Some(candidate)

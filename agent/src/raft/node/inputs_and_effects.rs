@@ -36,6 +36,8 @@ pub enum NodeInput {
     Pass(u64),
     /// Discard the vote or campaign that is parked at the vote gate under this ticket.
     Drop(u64),
+    /// Whether the lease's heartbeats show the leader to every voter, so that Raft's own may be rare.
+    Steady(bool),
     /// Stop leading or campaigning in `term`. Ignored in any other term.
     StepDown { term: u64 },
     /// Transfer leadership of `term`, and refuse proposals meanwhile. The node steps down in any case: at once if `to`

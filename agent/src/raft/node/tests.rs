@@ -3,6 +3,7 @@
 mod early_send;
 mod idle_fleet;
 mod restored;
+mod slow_disks;
 
 use std::assert_matches;
 use std::collections::VecDeque;

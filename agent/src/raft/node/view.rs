@@ -45,6 +45,7 @@ impl<S: LogStore> Node<S> {
     fn current_status(&self) -> RaftStatus {
         let raft = &self.raw.raft;
         let leading = self.is_leader();
+        let settled = leading && raft.commit_to_current_term();
         let prs = raft.prs();
         let to_node_ids =
             |ids: Vec<u64>| -> BTreeSet<NodeId> { ids.into_iter().map(NodeId).collect() };
@@ -62,7 +63,9 @@ impl<S: LogStore> Node<S> {
             term: raft.term,
             leader: self.leader(),
             leading,
-            settled: leading && raft.commit_to_current_term(),
+            settled,
+            is_up_to_date: settled
+                || (leading && raft.raft_log.match_term(raft.raft_log.applied() + 1, raft.term)),
             backed: leading && active_voters > voters.len() / 2,
             heard: active,
             voters,

@@ -28,6 +28,7 @@ use crate::model::{
     Check, CheckKind, Document, Forwarding, HeaderValue, Member, Pool, Through, VipRoute, VipRule,
 };
 use crate::model::{PoolIndex, VipIndex};
+use crate::packet::syn::Syn;
 use crate::probes::{ForwardingPath, PoolQueries, Query, agent_addresses};
 use crate::state::State;
 use crate::verdict::data_path::listeners;
@@ -86,22 +87,6 @@ pub struct ServerProbes<'a> {
     pub pool: &'a str,
     pub real_server: SocketAddr,
     pub queries: &'a [Query],
-}
-
-/// A TCP SYN that is sent straight to a real server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Syn {
-    pub server: IpAddr,
-    /// A VIP or the server's own address, with the service's port.
-    pub to: SocketAddr,
-}
-
-impl Syn {
-    /// Returns the forwarding method whose packets this one imitates.
-    #[must_use]
-    pub fn forwarding(self) -> Forwarding {
-        if self.to.ip() == self.server { Forwarding::Nat } else { Forwarding::Dr }
-    }
 }
 
 impl PathPlan {

@@ -21,7 +21,7 @@ pub enum Path {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Probe {
-    pub(super) sender: NodeId,
+    pub sender: NodeId,
     /// `None` if the sender uses no spares.
     pub(super) incarnation: Option<u64>,
     pub path: Path,

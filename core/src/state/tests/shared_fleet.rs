@@ -5,7 +5,8 @@ use crate::change::pool_switch::cutting_switches;
 use crate::change::shared_objects::changes_for_other_services;
 use crate::command::{Drain, Enrol, Place};
 use crate::events::{Fact, Kind};
-use crate::membership::{self, Departures, FORGET_TIMEOUT, JoinMode, predecessors};
+use crate::fleet::departures::{Departures, FORGET_TIMEOUT, predecessors};
+use crate::membership::{self, JoinMode};
 use crate::time::Mono;
 
 fn real_server_node(name: &str, last_octet: u8) -> Candidate {

@@ -13,7 +13,7 @@ use crate::vip_engine::groups::Tick;
 use crate::vip_engine::holder_signs::HolderSign;
 use crate::vrrp::PRIORITY_GOODBYE;
 use crate::vrrp::address_conflicts::AddressConflicts;
-use crate::vrrp::no_quorum_fallback::{Effect, Input, State};
+use crate::vrrp::no_quorum_fallback::{Effect, Input, Policy, State};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sender {
@@ -183,6 +183,17 @@ impl Group {
         if let Some(input) = tick.lease_input.filter(|_| self.is_in_default_set()) {
             let _none_while_idle = self.fallback.step(tick.now, input);
         }
+    }
+
+    /// Whether this is a group of the default set whose policy allows no takeover without a lease. While it is idle, the
+    /// signs of a leader only advance its timestamps, which nothing reads before the group is next changed.
+    pub(in crate::vip_engine) fn never_takes_over(&self) -> bool {
+        self.is_in_default_set() && self.fallback.config().policy != Policy::Vrrp
+    }
+
+    /// Applies a sign of a leader that such a group has missed.
+    pub(in crate::vip_engine) fn catch_up_with_leader(&mut self, at: Mono, input: Input) {
+        let _none_while_idle = self.fallback.step(at, input);
     }
 
     /// Handles `Asked` or `Contact`. On an idle standby, most of them change only timestamps, and so no status.

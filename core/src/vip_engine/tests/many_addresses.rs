@@ -156,11 +156,12 @@ fn large_advertised_group_probes_20_addresses_and_leaves_all_to_a_host_that_has_
 }
 
 #[test]
-fn lifetime_of_ipv6_addresses_grows_with_their_number() {
-    let seconds = |count| {
-        fenced_ipv6_lifetime(ipv6_groups(count).iter().chain(&ipv4_groups(3_000))).as_secs()
+fn lifetime_of_addresses_grows_with_their_number() {
+    let seconds = |count: u16| {
+        fenced_lifetime(ipv6_groups(count / 2).iter().chain(&ipv4_groups((count / 2).into())))
+            .as_secs()
     };
-    assert_eq!([1, 520, 1_024, 4_000].map(seconds), [10, 10, 40, 300]);
+    assert_eq!([2, 520, 1_024, 4_000].map(seconds), [10, 10, 40, 300]);
 }
 
 #[test]

@@ -45,6 +45,7 @@ enum Action {
     RemoveGroup { index: u8 },
     Advert { index: u8, source: IpAddr, priority: u8 },
     LeaderHeard,
+    Hold,
     Suspend,
 }
 
@@ -64,6 +65,7 @@ fn any_action() -> impl Strategy<Value = Action> {
         4 => (index(), sender)
             .prop_map(|(index, (source, priority))| Action::Advert { index, source, priority }),
         2 => Just(Action::LeaderHeard),
+        4 => Just(Action::Hold),
         1 => Just(Action::Suspend),
     ]
 }
@@ -100,8 +102,22 @@ fn perform(director: &mut Director, action: Action, term: u64) {
             director.send(Input::Packet(id, Packet::Advert(packet)));
         }
         Action::LeaderHeard => director.send(Input::Lease(lease::Input::LeaderHeard)),
+        Action::Hold => send_hold(director, term),
         Action::Suspend => director.send(Input::Suspended),
     }
+}
+
+fn send_hold(director: &mut Director, term: u64) {
+    let message = Message::Hold {
+        group: 0,
+        epoch: term,
+        term,
+        seq: director.now.0,
+        stamp: director.now,
+        promise: Duration::from_millis(200),
+        hint: None,
+    };
+    director.send(Input::Lease(lease::Input::Datagram { from: PEER, message }));
 }
 
 fn director_with_groups(policy: Policy, count: u8) -> Director {
@@ -121,9 +137,10 @@ proptest! {
     #[test]
     fn resting_groups_behave_like_those_that_get_every_tick(
         count in 0..=GROUP_COUNT,
+        policy in prop::sample::select(vec![Policy::Strict, Policy::Vrrp]),
         actions in prop::collection::vec(any_action(), 1..40),
     ) {
-        let [mut resting, mut busy] = [(); 2].map(|()| director_with_groups(Policy::Vrrp, count));
+        let [mut resting, mut busy] = [(); 2].map(|()| director_with_groups(policy, count));
         busy.lets_groups_rest = false;
         for (term, action) in (1..).zip(actions) {
             perform(&mut resting, action, term);
@@ -155,4 +172,15 @@ fn holder_at_rest_works_only_on_the_groups_that_are_due() {
         }
         assert!(beats > 0);
     }
+}
+
+#[test]
+fn heartbeat_wakes_no_resting_group_of_a_standby() {
+    let mut director = director_with_groups(Policy::Strict, GROUP_COUNT);
+    director.run(3000);
+    director.step(Input::Timer { polled_at: director.now });
+    send_hold(&mut director, 1);
+    assert!(director.engine.lease().promise().is_some());
+    director.step(Input::Lease(lease::Input::LeaderHeard));
+    assert_eq!(director.engine.groups.count_resting(), GROUP_COUNT.into());
 }

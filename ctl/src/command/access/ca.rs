@@ -12,15 +12,13 @@ use lvsmesh_proto::v1::control_client::ControlClient;
 use crate::client::{Client, Retry};
 use crate::command::consent;
 use crate::command::duration::parse_deadline;
+use crate::command::poll_delay::PollDelay;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::print_stderr;
 use crate::output::{Outcome, format_output};
 use crate::render;
-
-/// Polling interval of `--wait`.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Inspect or rotate the fleet's certificate authority.
 #[derive(Debug, clap::Subcommand)]
@@ -118,10 +116,11 @@ async fn confirm_rotation(client: &Client) -> Result<(), Failure> {
 /// Waits up to 30 s until an agent accepts the client's new certificate.
 async fn wait_until_login_accepted(client: Client) -> Client {
     let started_at = Instant::now();
+    let mut delay = PollDelay::default();
     while list_certificates(&client).await.is_err()
         && started_at.elapsed() < Duration::from_secs(30)
     {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        delay.sleep().await;
     }
     client
 }
@@ -139,6 +138,7 @@ async fn wait_for_rotation(
 ) -> Result<(), Failure> {
     let started_at = Instant::now();
     let mut last_printed = String::new();
+    let mut delay = PollDelay::default();
     loop {
         let response = list_certificates(client).await?;
         let pending = match &response.rotation {
@@ -159,7 +159,7 @@ async fn wait_for_rotation(
             print_stderr(&format!("waiting{pending}"));
             last_printed = pending;
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        delay.sleep().await;
     }
 }
 

@@ -105,7 +105,8 @@ async fn describe_node(client: &Client, format: Format, name: &str) -> Result<Ou
 }
 
 async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<Outcome, Failure> {
-    let status = client.fetch_status().await?;
+    let request = v1::StatusRequest { test_disks: true, ..Default::default() };
+    let status = client.call(request, ControlClient::status).await?;
     let node = find_node(&status, name)?;
     let outage = node.stop_outage.clone().unwrap_or_default();
     let unheld_vip = status.vips.iter().find(|vip| vip.lacks_holder());

@@ -140,3 +140,27 @@ fn older_follower_that_responds_to_every_heartbeat_stays_active() {
         assert!(fleet.status(1).backed);
     }
 }
+
+#[test]
+fn heartbeats_are_rare_only_while_the_lease_is_steady_and_no_log_is_behind() {
+    let mut fleet = idle_fleet(2);
+    let count_signs = |fleet: &mut Fleet, ticks| {
+        fleet.take_effects(2);
+        fleet.advance_ticks(ticks);
+        fleet.take_effects(2).iter().filter(|it| **it == NodeEffect::LeaderHeard).count()
+    };
+    fleet.step(1, NodeInput::Steady(true));
+    assert_eq!(count_signs(&mut fleet, 501), 10);
+    assert_eq!(sleep_until_due(&mut fleet, 1), idle::SLOW_HEARTBEAT_TICKS);
+    assert!(fleet.status(1).backed);
+
+    fleet.propose(1, 1, "a");
+    fleet.in_flight.clear();
+    fleet.advance_ticks(HEARTBEAT_TICKS as u64);
+    assert_eq!(fleet.applied_entries(2), ["a"]);
+
+    fleet.advance_ticks(1);
+    fleet.step(1, NodeInput::Steady(false));
+    assert!(count_signs(&mut fleet, 1) > 0);
+    assert_eq!(count_signs(&mut fleet, 100), 10);
+}

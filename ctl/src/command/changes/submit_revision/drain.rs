@@ -10,10 +10,9 @@ use lvsmesh_proto::v1::control_client::ControlClient;
 
 use crate::client::Client;
 use crate::command::changes::get::DesiredState;
+use crate::command::poll_delay::PollDelay;
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Time for the fleet to elect a leader, and to end a drain that has run out.
 const MARGIN: Duration = Duration::from_mins(1);
@@ -39,6 +38,7 @@ pub(super) async fn wait(
     let (revision, limit) = (change.revision, text::duration(time));
     print_stderr(&format!("revision {revision}: waiting up to {limit} for the drain"));
     let started_at = Instant::now();
+    let mut delay = PollDelay::default();
     // The time starts again with a new leader.
     while started_at.elapsed() < time.saturating_mul(2).saturating_add(MARGIN) {
         let request = v1::StatusRequest { pool_servers: true, ..Default::default() };
@@ -46,7 +46,7 @@ pub(super) async fn wait(
         if has_ended(change, &status) {
             return Ok(());
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        delay.sleep().await;
     }
     let message = format!("revision {revision} is committed, but its drain has not ended");
     Err(Failure::new(Exit::TimedOut, message)

@@ -14,6 +14,7 @@ use super::ChangeOptions;
 use super::own_edit::OwnEdit;
 use crate::client::Client;
 use crate::command::changes::get::{call_history_fresh, fetch_latest_revision, fetch_revision};
+use crate::command::poll_delay::PollDelay;
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
 use baseline::Baseline;
@@ -30,7 +31,6 @@ pub(crate) enum WaitUntil {
     NoWorse,
 }
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A rollout that takes longer than this is assumed to be stuck.
 const ROLLOUT_TIMEOUT: Duration = Duration::from_mins(5);
 
@@ -93,6 +93,7 @@ impl Wait {
         let mut last_printed = String::new();
         let mut old_addresses = None;
         let started_at = Instant::now();
+        let mut delay = PollDelay::default();
         loop {
             let status = client.fetch_status().await?;
             if status.revision > stands_until {
@@ -124,7 +125,7 @@ impl Wait {
                 last_printed.clone_from(&progress.summary);
             }
             match step {
-                Step::Continue => tokio::time::sleep(POLL_INTERVAL).await,
+                Step::Continue => delay.sleep().await,
                 Step::Done => {
                     self.print_warnings(&status, &progress);
                     return Ok(());

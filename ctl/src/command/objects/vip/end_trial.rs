@@ -6,12 +6,12 @@ use std::time::Duration;
 use lvsmesh_core::document::trials::linked_groups;
 use lvsmesh_core::model::Coexist;
 use lvsmesh_proto::v1;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::submit_document;
-use super::take::POLL_INTERVAL;
 use crate::client::Client;
 use crate::command::changes::get::DesiredState;
+use crate::command::poll_delay::PollDelay;
 use crate::error::Failure;
 
 /// Maximum wait for the real servers' agents. The checks that follow decide whether enough of them are ready.
@@ -47,6 +47,7 @@ impl EndedTrial {
     /// Waits until the reachable nodes have applied the revision, and the real servers of the preview are ready.
     pub(super) async fn wait_for_real_servers(&self, client: &Client) -> Result<(), Failure> {
         let deadline = Instant::now() + READINESS_TIMEOUT;
+        let mut delay = PollDelay::default();
         loop {
             let status = client.fetch_status().await?;
             let mut nodes = status.nodes.iter().filter(|node| node.reachable);
@@ -55,7 +56,7 @@ impl EndedTrial {
             if is_ready || Instant::now() >= deadline {
                 return Ok(());
             }
-            sleep(POLL_INTERVAL).await;
+            delay.sleep().await;
         }
     }
 

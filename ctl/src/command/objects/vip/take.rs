@@ -6,16 +6,16 @@ use lvsmesh_core::model::{Coexist, Vip};
 use lvsmesh_core::stored_text::UNDO_TAKE_MESSAGE;
 use lvsmesh_proto::internal::status::TrackResult;
 use lvsmesh_proto::v1;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::end_trial::EndedTrial;
 use super::{find_router_groups, find_vrrp_group, format_result, submit_coexistence};
 use crate::client::Client;
 use crate::command::changes::get::{DesiredState, fetch_revision_to_change};
+use crate::command::poll_delay::PollDelay;
 use crate::error::Failure;
 use crate::output::{Format, Outcome, print_stderr};
 
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Advert intervals within which a master is detected, or a stopped one expires.
 const MASTER_DOWN_INTERVALS: u32 = 4;
 /// Further time for which an obstacle must last, because the directors' reports lag.
@@ -142,6 +142,7 @@ async fn find_obstacle(
 async fn find_risk(client: &Client, group: &str) -> Result<Option<v1::Reason>, Failure> {
     let started_at = Instant::now();
     let mut pending_at = started_at;
+    let mut delay = PollDelay::default();
     loop {
         let status = client.fetch_status().await?;
         let vip = status.vips.iter().find(|it| it.name == group);
@@ -158,7 +159,7 @@ async fn find_risk(client: &Client, group: &str) -> Result<Option<v1::Reason>, F
         if pending_at.elapsed() >= OBSTACLE_MARGIN {
             return Ok(risk.cloned());
         }
-        sleep(POLL_INTERVAL).await;
+        delay.sleep().await;
     }
 }
 
@@ -191,6 +192,7 @@ async fn poll_status(
     let timeout = vip.vrrp.advert_interval * MASTER_DOWN_INTERVALS + margin;
     let started_at = Instant::now();
     let mut deadline = started_at + timeout;
+    let mut delay = PollDelay::default();
     loop {
         let requested_at = Instant::now();
         let status = client.fetch_status().await?;
@@ -203,7 +205,7 @@ async fn poll_status(
         if is_done(&status, &group) || requested_at >= deadline {
             return Ok((status, group));
         }
-        sleep(POLL_INTERVAL).await;
+        delay.sleep().await;
     }
 }
 

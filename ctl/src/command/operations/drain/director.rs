@@ -11,10 +11,9 @@ use serde::Serialize;
 use crate::client::{Client, Retry};
 use crate::command::changes::submit_revision::local_author;
 use crate::command::objects::vip::is_left_to_external_master;
+use crate::command::poll_delay::PollDelay;
 use crate::error::{Exit, Failure};
 use crate::output::{Format, Outcome, format_output, print_stderr};
-
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Serialize)]
 struct Json<'a> {
@@ -118,6 +117,7 @@ async fn wait_until_idle(
     timeout: Duration,
 ) -> Result<(), Failure> {
     let (started_at, mut last_printed) = (Instant::now(), String::new());
+    let mut delay = PollDelay::default();
     loop {
         let reason = match client.fetch_status().await {
             Ok(mut status) => {
@@ -136,7 +136,7 @@ async fn wait_until_idle(
             print_stderr(&format!("waiting: {reason}"));
             last_printed = reason;
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        delay.sleep().await;
     }
 }
 

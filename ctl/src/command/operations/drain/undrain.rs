@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use self::wait::{POLL_INTERVAL, Waiter};
+use self::wait::Waiter;
 use super::{DrainTarget, ServiceFilter, call_drain, director};
 use crate::client::Client;
 use crate::command::changes::submit_revision::local_author;
 use crate::command::consent;
 use crate::command::duration::parse_deadline;
+use crate::command::poll_delay::PollDelay;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Outcome, format_output};
@@ -194,6 +195,7 @@ async fn wait_until_converged(
     timeout: Duration,
 ) -> Result<(), Failure> {
     let started_at = Instant::now();
+    let mut delay = PollDelay::default();
     loop {
         let status = client.fetch_status().await?;
         let node_status = status.nodes.iter().find(|status| status.name == node);
@@ -208,7 +210,7 @@ async fn wait_until_converged(
                 return Err(Failure::new(Exit::TimedOut, message)
                     .with_hint(format!("diagnose it with `lvsctl doctor {node}`")));
             }
-            Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            Some(_) => delay.sleep().await,
         }
     }
 }

@@ -12,10 +12,9 @@ use lvsmesh_proto::v1::control_client::ControlClient;
 
 use super::remaining::Remaining;
 use crate::client::Client;
+use crate::command::poll_delay::PollDelay;
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
-
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a wait may exceed its timeout to tell half-closed connections from closed ones.
 const SETTLING_TIME: Duration = Duration::from_secs(5);
@@ -110,6 +109,7 @@ pub(crate) async fn wait_until_drained(
     let started_at = Instant::now();
     let (mut last, mut unknown_directors) = (None, UnknownDirectors::default());
     let mut half_closed = HalfClosedWatch::default();
+    let mut delay = PollDelay::for_costly_polls();
     loop {
         // Counting fails while the VIPs are moving.
         if let Some(mut remaining) =
@@ -149,7 +149,7 @@ pub(crate) async fn wait_until_drained(
             };
             return last.ok_or_else(uncounted_error);
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        delay.sleep().await;
     }
 }
 

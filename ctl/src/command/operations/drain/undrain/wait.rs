@@ -12,10 +12,9 @@ use lvsmesh_proto::v1::control_client::ControlClient;
 use crate::client::Client;
 use crate::command::inspect::watch::is_transient;
 use crate::command::operations::drain::call_drain;
+use crate::command::poll_delay::PollDelay;
 use crate::error::{Exit, Failure};
 use crate::output::print_stderr;
-
-pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of one poll.
 enum Progress<T> {
@@ -98,6 +97,7 @@ impl Waiter {
         attempt: impl AsyncFn() -> Result<Progress<T>, Failure>,
     ) -> Result<T, Failure> {
         let mut last_reason = String::new();
+        let mut delay = PollDelay::for_costly_polls();
         loop {
             let reason = match attempt().await.inspect(|_| self.has_response.set(true)) {
                 Ok(Progress::Done(result)) => return Ok(result),
@@ -116,7 +116,7 @@ impl Waiter {
                 print_stderr(&format!("waiting: {reason}"));
                 last_reason = reason;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            delay.sleep().await;
         }
     }
 }

@@ -1,11 +1,16 @@
-//! Decides when the leader forgets an ephemeral node.
+//! Decides when the leader forgets a real server: an ephemeral one that is gone, or one whose address another has.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
+use crate::command::Candidate;
+use crate::membership::JoinMode;
 use crate::model::{Member, NodeId};
+use crate::pki::join_tokens::Token;
 use crate::state::State;
 use crate::time::Mono;
+use crate::version::Feature;
 
 /// How long an ephemeral node must be both unreachable and in no pool. It covers a reboot.
 pub const FORGET_TIMEOUT: Duration = Duration::from_mins(10);
@@ -47,4 +52,34 @@ impl Departures {
 fn is_superseded(state: &State, member: &Member, silent: &BTreeSet<NodeId>) -> bool {
     let mut newer = state.members().filter(|it| it.id > member.id && !silent.contains(&it.id));
     newer.any(|other| other.addresses.iter().any(|address| member.addresses.contains(address)))
+}
+
+/// Returns the real servers whose place `candidate` takes if their agents are not running. `from` is the address from
+/// which it connects, and so the only one that it has proved to have.
+///
+/// A member of the same name is that machine with a new disk, and keeps its drains. An autoscaler that names machines
+/// after their addresses is the exception.
+#[must_use]
+pub fn predecessors<'a>(
+    state: &'a State,
+    voters: &BTreeSet<NodeId>,
+    candidate: &Candidate,
+    from: IpAddr,
+    mode: JoinMode,
+    token: Option<&Token>,
+) -> Vec<&'a Member> {
+    if !state.allows(Feature::SHARED_FLEET) || !candidate.addresses.contains(&from) {
+        return Vec::new();
+    }
+    let is_other_machine = |member: &Member| {
+        member.name != candidate.name || (member.is_ephemeral && mode != JoinMode::Replace)
+    };
+    let is_predecessor = |member: &&Member| {
+        member.addresses.contains(&from)
+            && !member.is_director()
+            && !voters.contains(&member.id)
+            && is_other_machine(member)
+            && token.is_none_or(|token| token.may_replace(member))
+    };
+    state.members().filter(is_predecessor).collect()
 }
