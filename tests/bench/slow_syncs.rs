@@ -1,7 +1,7 @@
 //! Measures a failover of three voters whose disks take long for each sync. Needs root and strace.
 //!
 //! ```text
-//! target/debug/slow_syncs --delay-ms 400 --rounds 5
+//! target/debug/slow_syncs --delay-ms 400 --witness-delay-ms 1500 --rounds 10
 //! ```
 //!
 //! The fleet has default timing and `no_quorum: strict`. The holder is cut off, and the time ends when its successor
@@ -30,11 +30,14 @@ const SETTLING_TIME: Duration = Duration::from_secs(4);
 struct Options {
     #[arg(long, default_value_t = 400)]
     delay_ms: u64,
+    /// The witness's delay, if it differs from the standby's.
+    #[arg(long)]
+    witness_delay_ms: Option<u64>,
     #[arg(long, default_value_t = 5)]
     rounds: u32,
 }
 
-fn measure(delay: Duration, phase: Duration, release_directory: Option<PathBuf>) -> Duration {
+fn measure(delays: [Duration; 2], phase: Duration, release_directory: Option<PathBuf>) -> Duration {
     let lab = reference_lab();
     lab.run_on(CLIENT.0, &format!("ip route add {GROUP_NETWORK} dev eth0"));
     let options = FleetOptions {
@@ -52,7 +55,8 @@ fn measure(delay: Duration, phase: Duration, release_directory: Option<PathBuf>)
     std::thread::sleep(SETTLING_TIME + phase);
     let holder = eventually("a director serves", TIMEOUT, responder);
     let standby = if holder == LVS_1.0 { LVS_2.0 } else { LVS_1.0 };
-    let _delays = [standby, RS_1.0].map(|name| delay_syncs(fleet.agent(name), delay));
+    let _delays = [(standby, delays[0]), (RS_1.0, delays[1])]
+        .map(|(name, delay)| delay_syncs(fleet.agent(name), delay));
     let failed_at = Instant::now();
     fleet.lab.cut_off(&holder);
     let first_reply = eventually("the standby serves", TIMEOUT, || {
@@ -65,12 +69,14 @@ fn main() {
     let options = Options::parse();
     timing::enable_realtime_probes();
     let releases = compared_releases();
+    let delays = [options.delay_ms, options.witness_delay_ms.unwrap_or(options.delay_ms)]
+        .map(Duration::from_millis);
     let mut times = vec![Vec::new(); releases.len()];
     for round in 0..options.rounds {
         // The rounds are spread over the interval of 0.10.0's disk test.
         let phase = Duration::from_secs(5) * round / options.rounds;
         for ((_, directory), times) in releases.iter().zip(&mut times) {
-            times.push(measure(Duration::from_millis(options.delay_ms), phase, directory.clone()));
+            times.push(measure(delays, phase, directory.clone()));
         }
     }
     println!("| release | median | all rounds |\n|---|---|---|");

@@ -6,5 +6,6 @@ pub(crate) mod node_down;
 pub(crate) mod real_server_readiness;
 pub(crate) mod rejoin;
 pub(crate) mod remove_node;
+mod replacement;
 pub(crate) mod upgrade;
 mod vote_swap;

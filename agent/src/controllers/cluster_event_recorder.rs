@@ -91,6 +91,9 @@ async fn run_event_recorder(monitor: &EventMonitor) {
         } else {
             leadership_from_status(&status)
         };
+        if leads == Leadership::Own {
+            node_monitor.expect_started(fleet.applied_state().idle_ephemeral_nodes());
+        }
         let facts = node_monitor.derive_facts(&ClusterSample {
             now: raw_now(),
             unix_ms: unix_ms(),

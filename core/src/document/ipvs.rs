@@ -29,7 +29,7 @@ settings! {
     Key::new("ip_forward", Kind::Word(&IpForward::KEYWORDS),
         "Where directors with a NAT service turn on IP forwarding: on the interfaces towards the real servers, or on \
          all, as real servers need if they reach other networks through the directors")
-        .default("as `replies`, or as `all` in a fleet that had NAT before cluster version 11")
+        .default("as `replies`, or as `all` in a fleet that has had NAT since 0.9.0")
         => ip_forward.since(11);
 }
 

@@ -125,6 +125,13 @@ impl NodeMonitor {
         facts
     }
 
+    /// Gives `nodes` no time for their first start. An ephemeral node may be gone before it was ever heard.
+    pub fn expect_started(&mut self, nodes: BTreeSet<NodeId>) {
+        if let Some(started) = &mut self.started_nodes {
+            started.extend(nodes);
+        }
+    }
+
     /// On the leader: returns the facts about the named failover sets, without reasons. `holders` has each set's
     /// holder according to the directors' reports.
     #[must_use]

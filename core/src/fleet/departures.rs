@@ -54,7 +54,7 @@ fn is_superseded(state: &State, member: &Member, silent: &BTreeSet<NodeId>) -> b
     newer.any(|other| other.addresses.iter().any(|address| member.addresses.contains(address)))
 }
 
-/// Returns the real servers whose place `candidate` takes if their agents are not running. `from` is the address from
+/// Returns the real servers whose place `candidate` takes once they neither run nor vote. `from` is the address from
 /// which it connects, and so the only one that it has proved to have.
 ///
 /// A member of the same name is that machine with a new disk, and keeps its drains. An autoscaler that names machines
@@ -62,7 +62,6 @@ fn is_superseded(state: &State, member: &Member, silent: &BTreeSet<NodeId>) -> b
 #[must_use]
 pub fn predecessors<'a>(
     state: &'a State,
-    voters: &BTreeSet<NodeId>,
     candidate: &Candidate,
     from: IpAddr,
     mode: JoinMode,
@@ -77,7 +76,6 @@ pub fn predecessors<'a>(
     let is_predecessor = |member: &&Member| {
         member.addresses.contains(&from)
             && !member.is_director()
-            && !voters.contains(&member.id)
             && is_other_machine(member)
             && token.is_none_or(|token| token.may_replace(member))
     };

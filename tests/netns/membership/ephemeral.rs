@@ -66,10 +66,22 @@ fn forgotten_machine_joins_again_unless_an_admin_has_removed_it() {
     fleet.wait_until_healthy_with(&["auto-1"]);
 
     terminate(&fleet.lab, &mut first);
-    let _removed = fleet.lvsctl("node remove auto-1").expect_success();
+    let _removed = fleet.lvsctl("node remove auto-1 --yes").expect_success();
     first.start();
     first.wait_for_log("cannot join again");
     assert!(fleet.root.status().unwrap().node("auto-1").is_none());
+}
+
+#[test]
+fn machine_at_the_address_of_a_dead_witness_replaces_it_once_it_has_its_vote() {
+    let (mut fleet, _) = start_fleet();
+    terminate(&fleet.lab, &mut fleet.voters[2]);
+    let mut successor = fleet.new_real_server(RS_1.0, "web-2");
+    join(&successor, &fleet.create_token("--roles realserver"), &[]).unwrap();
+    assert!(fleet.root.status().unwrap().node(RS_1.0).is_some(), "it still votes");
+    successor.start();
+    fleet.voters[2] = successor;
+    fleet.wait_until_healthy_with(&[]);
 }
 
 #[test]

@@ -226,7 +226,7 @@ impl World {
             && has_majority
             && self.machines[node].agent.as_ref().is_some_and(|it| it.busy_until <= now)
         {
-            self.queue_lease_input(node, lvsmesh_core::lease::Input::CommitPending);
+            self.queue_lease_input(node, Input::CommitPending);
         }
     }
 

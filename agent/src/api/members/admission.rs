@@ -13,6 +13,7 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::{self as wire, JoinResponse};
 use tonic::Request;
 
+use super::replacement::Replacement;
 use crate::fleet::calls::call_error::CallError;
 use crate::fleet::calls::leader_forwarding::CallContext;
 use crate::fleet::handle::FleetHandle;
@@ -128,32 +129,33 @@ impl Admission<'_> {
         let Some(from) = self.from.filter(|_| self.is_source_trusted) else {
             return Ok(Vec::new());
         };
-        let (state, voters) = (fleet.applied_state(), fleet.raft.status.borrow().voters.clone());
-        let mut stopped = Vec::new();
-        for member in predecessors(&state, &voters, self.candidate, from, self.mode, self.token) {
+        let (state, mut stopped) = (fleet.applied_state(), Vec::new());
+        for member in predecessors(&state, self.candidate, from, self.mode, self.token) {
             if !is_running(fleet, member).await {
                 stopped.push(member);
             }
         }
         // A join that is refused for its name must remove nobody.
-        let name = &self.candidate.name;
-        let namesake = state.member_by_name(name).filter(|it| !stopped.contains(it));
+        let (name, voters) = (&self.candidate.name, fleet.raft.status.borrow().voters.clone());
+        let leaves_now = |it: &Member| stopped.contains(&it) && !voters.contains(&it.id);
+        let namesake = state.member_by_name(name).filter(|it| !leaves_now(it));
         if let Some(member) = namesake.filter(|_| !stopped.is_empty()) {
             self.check_replacement(fleet, member).await?;
         }
         let mut warnings = Vec::new();
         for member in stopped {
-            let command = Command::Forget { nodes: vec![member.id], successor: Some(name.clone()) };
-            if member.is_ephemeral {
-                // An autoscaler's joins would push everything else out of the audit log.
-                fleet.leader.propose(command).await?;
-            } else {
-                let context = CallContext { from: self.from, ..CallContext::for_node(name) };
-                fleet.propose_audited(&context, self.describe_replacement(member), command).await?;
-                warnings.push(replacement_warning(member));
+            let replacement = Replacement {
+                member: member.clone(),
+                successor: name.clone(),
+                from,
+                description: self.describe_replacement(member),
+            };
+            if voters.contains(&member.id) {
+                tokio::spawn(replacement.commit_once_it_has_no_vote(fleet.clone()));
+                continue;
             }
-            let mut applied = fleet.raft.state.clone();
-            drop(applied.wait_for(|it| it.state.member(member.id).is_none()).await);
+            replacement.commit(fleet).await?;
+            warnings.extend((!member.is_ephemeral).then(|| replacement_warning(member)));
         }
         Ok(warnings)
     }
@@ -215,7 +217,7 @@ pub(crate) async fn ensure_not_running(
     }
 }
 
-async fn is_running(fleet: &FleetHandle, member: &Member) -> bool {
+pub(super) async fn is_running(fleet: &FleetHandle, member: &Member) -> bool {
     member.id == fleet.identity.id || fleet.is_responding(member).await
 }
 

@@ -191,21 +191,18 @@ fn forgotten_node_takes_its_drains_along_and_may_return_unlike_a_removed_one() {
 }
 
 #[test]
-fn join_replaces_only_a_real_server_without_a_vote_at_its_source_address() {
+fn join_replaces_only_a_real_server_at_its_source_address() {
     let mut fleet = Fixture::shared();
-    let Outcome::Admitted { id } = fleet.apply_command(Command::Admit(real_server_node("old", 5)))
-    else {
-        panic!("refused")
+    fleet.apply_command(Command::Admit(real_server_node("old", 5)));
+    let count = |new: &Candidate, from, token| {
+        predecessors(&fleet.state, new, from, JoinMode::Replace, token).len()
     };
     let (new, own_address) = (real_server_node("new", 5), server(5).address);
-    let count = |voters: &[NodeId], from, token| {
-        let voters = voters.iter().copied().collect();
-        predecessors(&fleet.state, &voters, &new, from, JoinMode::Replace, token).len()
-    };
-    assert_eq!(count(&[], own_address, None), 1);
-    assert_eq!(count(&[id], own_address, None), 0);
-    assert_eq!(count(&[], server(6).address, None), 0);
-    assert_eq!(count(&[], own_address, fleet.state.join_tokens().token("auto")), 0);
+    assert_eq!(count(&new, own_address, None), 1);
+    assert_eq!(count(&new, server(6).address, None), 0);
+    assert_eq!(count(&new, own_address, fleet.state.join_tokens().token("auto")), 0);
+    let at_director = candidate("new", 2);
+    assert_eq!(count(&at_director, at_director.addresses[0], None), 0);
 }
 
 #[test]
