@@ -246,7 +246,7 @@ fn nobody_undoes_the_work_of_another_author_by_accident() {
     );
 
     assert_fails(site.as_root("lvsctl service set shop pool=search-web"), 1, "lacks 2 of the 2");
-    let file = "{pools: [{name: shop-web, real_servers: [{address: 192.168.3.3, port: 80}]}], \
+    let file = "{pools: [{name: shop-web, check: none, real_servers: [{address: 192.168.3.3}]}], \
                 services: [{name: blog, vip: web, port: 81, pool: shop-web}]}";
     let command = format!("echo '{file}' | lvsctl service set -f - --max-delete 5");
     assert_fails(site.as_root(&command), 1, "service shop uses pool shop-web");

@@ -259,7 +259,9 @@ async fn pending_revision_is_rolled_back_once_and_never_after_its_confirmation()
     assert!(!roll_back(1, "").await, "it never awaited confirmation");
 
     let (replaced, pending) = (try_weight(2).await, try_weight(3).await);
-    assert!(!roll_back(replaced, "").await);
+    let request = RollBackPendingRequest { revision: replaced, ..Default::default() };
+    let refusal = n2.control().roll_back_pending(request).await.unwrap_err();
+    assert!(refusal.message().contains("is still in force"), "{refusal}");
     assert_eq!(current_weight(&n2).await, 3);
     assert!(roll_back(pending, "first").await);
     assert!(roll_back(pending, "first").await, "a retry gets the same response");

@@ -419,6 +419,15 @@ impl World {
     }
 
     /// Starts a test write. Returns its completion time, or `None` if it never completes.
+    /// Lets the voters test their disks, as `can-stop` does. Returns whether a write does not end.
+    pub(super) fn request_disk_tests(&mut self) -> bool {
+        let voters = self.liveness_state().site.voters;
+        let mut testing: Vec<usize> = self.running_nodes().filter(|node| *node < voters).collect();
+        testing.retain(|_| !self.is_rule_disabled(DisabledRule::Electability));
+        testing.retain(|node| self.start_test_write(*node).is_none());
+        !testing.is_empty()
+    }
+
     fn start_test_write(&mut self, node: usize) -> Option<Time> {
         match self.disk_fault(node) {
             None => Some(self.now),

@@ -17,7 +17,7 @@ use crate::network::Plane;
 use crate::rng::Rng;
 use crate::site::{Accident, DiskFault, NETWORK_COUNT, Site};
 
-/// A frozen disk is noticed 4 s after the next test write.
+/// A frozen disk is noticed 4 s after the next write, if there is one.
 const DISK_FAULT_DETECTION_TIME: Time = 9_500 * MS;
 /// Time for which the service must be adequate and unchanged. Exceeds every other detection time.
 const STABLE_PERIOD: Time = 5_000 * MS;
@@ -144,6 +144,9 @@ pub(crate) fn run(
     unreachable!("the nodes are finite")
 }
 
+/// How long `can-stop` waits for a test write.
+const DISK_TEST_TIMEOUT: Time = 4300 * MS;
+
 impl World {
     fn run_case(
         &mut self,
@@ -174,6 +177,9 @@ impl World {
                 },
             )?;
             self.check_unaffected_sets()?;
+        }
+        if self.request_disk_tests() {
+            self.run_and_measure_downtime(DISK_TEST_TIMEOUT, |_| false)?;
         }
         let approved: Vec<usize> = self
             .running_nodes()
@@ -211,7 +217,7 @@ impl World {
         self.apply_accidents(site)
     }
 
-    fn running_nodes(&self) -> impl Iterator<Item = usize> {
+    pub(super) fn running_nodes(&self) -> impl Iterator<Item = usize> {
         (0..self.liveness_state().site.voters).filter(|node| self.machines[*node].agent.is_some())
     }
 
