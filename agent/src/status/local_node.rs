@@ -10,6 +10,8 @@ mod trials;
 mod warnings;
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use lvsmesh_core::command::Command;
@@ -430,7 +432,11 @@ impl LocalNode {
 /// Reports the addresses and IPVS services in the kernel.
 fn fill_kernel(snapshot: &Snapshot, response: &mut MemberReport) {
     let Snapshot { report, lease, .. } = snapshot;
-    let attached = report.vips_attached.iter().filter(|it| !lease.partly_claimed.contains(it));
+    let unclaimed = addresses_awaiting_claim(snapshot);
+    let attached = report
+        .vips_attached
+        .iter()
+        .filter(|it| !lease.partly_claimed.contains(it) && !unclaimed.contains(it));
     response.served = attached.copied().collect();
     response.is_adding_addresses = !lease.partly_claimed.is_empty();
     for (service, &digest) in &report.hashed {
@@ -438,6 +444,16 @@ fn fill_kernel(snapshot: &Snapshot, response: &mut MemberReport) {
         response.hashed.push(HashedService { service: service.to_string(), digest, is_settling });
     }
     response.refused = report.refused.iter().map(ToString::to_string).collect();
+}
+
+/// Returns the addresses of the groups that this holder has yet to claim. The reconciler may have seen one that belonged
+/// to a previous group, and is about to be removed.
+fn addresses_awaiting_claim(Snapshot { state, tenure, lease, .. }: &Snapshot) -> BTreeSet<IpAddr> {
+    let is_holder = matches!(tenure, Tenure::Holding { .. });
+    let groups = state.document().held().filter(|vip| is_holder && vip.failover_set.is_default());
+    let awaits_claim =
+        |name| lease.groups.get(name).is_none_or(|it| !it.is_claimed() && !it.has_local_conflict);
+    groups.filter(|vip| awaits_claim(&vip.name)).flat_map(|vip| &vip.addresses).copied().collect()
 }
 
 fn fill_readiness(snapshot: &Snapshot, response: &mut MemberReport) {

@@ -80,6 +80,8 @@ impl GroupContext<'_> {
             return None;
         }
         self.egress_filter.unblock_address(ifindex, address);
+        // No event follows, so the record would explain another program's removal.
+        self.counters.own_removals.take(address, std::time::Instant::now());
         self.removals.by_address.remove(&address)
     }
 
