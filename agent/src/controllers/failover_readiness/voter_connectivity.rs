@@ -5,6 +5,7 @@
 //! pinged only when one of them is missing, or if it leads: a stream takes 5 s to time out.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use futures_util::future::join_all;
 use lvsmesh_core::model::NodeId;
@@ -53,15 +54,24 @@ impl LinkTester {
         let others =
             voters.iter().filter(|id| **id != fleet.identity.id).filter_map(|id| state.member(*id));
         let ping_results = join_all(others.map(async |member| {
-            (member.id, !is_in_doubt(member.id) || responds_to_ping(fleet, member).await)
+            let started_at = Instant::now();
+            if !is_in_doubt(member.id) || responds_to_ping(fleet, member).await {
+                return (member.id, 0);
+            }
+            // A stream that has timed out stands for the pings that would have failed meanwhile.
+            let has_timed_out = is_quiet
+                && ended_streams.contains(&member.id)
+                && started_at.elapsed() >= fleet.timeouts.answer / 2;
+            (member.id, if has_timed_out { FAILURE_THRESHOLD } else { 1 })
         }))
         .await;
         let probe_senders = fleet.lease.counters.probe_senders.take();
         let previous = std::mem::take(&mut self.consecutive_failures);
-        for (id, responded) in ping_results {
+        for (id, failures) in ping_results {
             let FailureCounts { failed_grpc_pings, missed_udp_probes } =
                 previous.get(&id).copied().unwrap_or_default();
-            let failed_grpc_pings = if responded { 0 } else { failed_grpc_pings.saturating_add(1) };
+            let failed_grpc_pings =
+                if failures == 0 { 0 } else { failed_grpc_pings.saturating_add(failures) };
             let missed_udp_probes =
                 if probe_senders.contains(&id) { 0 } else { missed_udp_probes.saturating_add(1) };
             self.consecutive_failures

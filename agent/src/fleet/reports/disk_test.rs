@@ -14,7 +14,9 @@ use crate::raft::HUNG_WRITE_TIMEOUT;
 pub(crate) async fn test_voter_disks(fleet: &FleetHandle) {
     let state = fleet.applied_state();
     let voters = fleet.raft.status.borrow().voters_of(&state);
-    let tests = voters.iter().filter_map(|id| state.member(*id)).map(async |member| {
+    let silent = &state.events().reported_state().silent;
+    let voters = voters.iter().filter(|id| !silent.contains(id));
+    let tests = voters.filter_map(|id| state.member(*id)).map(async |member| {
         if member.id == fleet.identity.id {
             fleet.raft.sync().await;
         } else if responds_to_ping(fleet, member).await {
