@@ -20,6 +20,7 @@ use super::interfaces::Interfaces;
 use super::ipvs_table::{service_key, virtual_services};
 use super::lookup_cache::LookupCache;
 use super::real_server_setup::RealServerConfigs;
+use crate::command::Discovered;
 use crate::kernel_diff::{Extent, NodePlan, ServiceKey, Table};
 use crate::model::{Forwarding, NodeId, Pool, RealServer, Service, tiers};
 use crate::state::State;
@@ -347,10 +348,9 @@ impl CachedPlan {
         }
         for (left, right) in [(old_state, state), (state, old_state)] {
             let discovered = left.discovery_results().filter(|(pool, discovery)| {
-                right.discovered(pool).is_none_or(|it| {
-                    (&it.real_servers, &it.unhealthy, &it.unlisted)
-                        != (&discovery.real_servers, &discovery.unhealthy, &discovery.unlisted)
-                })
+                right
+                    .discovered(pool)
+                    .is_none_or(|it| planned_parts(it) != planned_parts(discovery))
             });
             touched.extend(discovered.map(|(pool, _)| pool));
             let removals = left
@@ -416,6 +416,20 @@ impl CachedPlan {
         }
         touched
     }
+}
+
+/// Returns what a plan depends on. The pattern is exhaustive, so that a new field is not overlooked.
+fn planned_parts(result: &Discovered) -> impl PartialEq {
+    let Discovered {
+        pool: _,
+        status: _,
+        inherited: _,
+        real_servers,
+        unhealthy,
+        unlisted,
+        awaiting_vip,
+    } = result;
+    (real_servers, unhealthy, unlisted, awaiting_vip)
 }
 
 /// The services or the pools of the previous and the current document.

@@ -56,3 +56,14 @@ fn waiting_server_gets_clients_when_the_others_are_too_few() {
     fleet.report_health(21, Some("refused"));
     assert!(fleet.table()[0].1.contains(&(22, 1)));
 }
+
+#[test]
+fn running_director_adds_a_server_when_only_its_wait_ends() {
+    let mut fleet = discovering_fleet(Forwarding::Dr);
+    let mut planner = IncrementalPlanner::new(LVS_1);
+    for waiting in [&[22][..], &[]] {
+        fleet.run_command(Command::Discovered(listing(&[21, 22], waiting)));
+        planner.update_holding(&std::sync::Arc::new(fleet.state.clone()), &Holdings::default());
+        assert_eq!(planner.plan().table, plan_node(&fleet.state, LVS_1, false).table);
+    }
+}
