@@ -22,7 +22,8 @@ fn skipped_renewals(lifetime: Duration) -> u8 {
     u8::try_from((lifetime.as_secs() * 2 / 3).saturating_sub(3)).unwrap_or(u8::MAX)
 }
 
-/// Such an address always has the short lifetime. Before Linux 5.18, nothing else tells it from the machine's own.
+/// Whether this is an IPv4 VIP with `keep_prefix`. It always has the short lifetime, because before Linux 5.18 nothing
+/// else tells it from the machine's own addresses.
 fn keeps_ipv4_prefix(address: &PreparedAddress) -> bool {
     address.address().is_ipv4() && address.network().prefix_len() < 32
 }

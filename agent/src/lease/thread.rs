@@ -146,7 +146,7 @@ impl LeaseThread {
             tracing::warn!("the machine was suspended; giving up the lease");
             self.step(Input::Suspended);
         }
-        // Any step would find the lease older than the ACKs that have waited make it.
+        // Read the queued ACKs first. After a stall, any other input would find the lease expired without them.
         let are_datagrams_deferred = self.timers.are_datagrams_deferred;
         if are_datagrams_deferred {
             self.receive_datagrams();

@@ -7,6 +7,7 @@ use tonic::Code;
 
 use crate::fleet::handle::FleetHandle;
 
+/// Whether `member` answers within `timeouts.answer`. A refusal of this caller also shows that the port is open.
 pub(crate) async fn responds_to_ping(fleet: &FleetHandle, member: &Member) -> bool {
     let mut peer = fleet.channels.peer_client(member);
     match timeout(fleet.timeouts.answer, peer.ping(PingRequest::default())).await {
