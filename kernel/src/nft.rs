@@ -69,6 +69,17 @@ async fn list_table(table: &str) -> Result<Listing, KernelError> {
     })
 }
 
+/// Lists a table of the `inet` family as text. Returns `None` if it does not exist or cannot be read.
+async fn list_table_as_text(table: &str) -> Option<Vec<u8>> {
+    let output = run_nft("read nftables table", table, &["list", "table", "inet", table], "").await;
+    output.ok().flatten().filter(|it| it.status.success()).map(|it| it.stdout)
+}
+
+/// Renders the commands that delete a table of the `inet` family, whether or not it exists.
+fn render_deletion(table: &str) -> String {
+    format!("add table inet {table}\ndelete table inet {table}\n")
+}
+
 /// Replaces lvsmesh's nftables table with the rules for `marks`.
 pub(crate) async fn replace_mark_table(marks: &Marks) -> Result<(), KernelError> {
     apply_script("set nftables table", TABLE, &render_script(marks)).await

@@ -10,7 +10,7 @@ use lvsmesh_core::kernel_diff::{
 };
 use serde_json::Value;
 
-use super::{Listing, apply_script, list_table};
+use super::{Listing, apply_script, list_table, render_deletion};
 use crate::error::KernelError;
 use lvsmesh_core::error_chain::chain;
 
@@ -49,8 +49,7 @@ fn render_script(rules: &ConntrackRules) -> String {
         [(NOTRACK_CHAIN, notrack_rules(rules)), (SOURCE_NAT_CHAIN, source_nat_rules(rules))];
     let count: usize = chains.iter().map(|(_, lines)| lines.len()).sum();
     let (digest, mut number) = (rules.digest(), 0);
-    let table = format!("table inet {CONNTRACK_TABLE}");
-    let mut text = format!("add {table}\ndelete {table}\n{table} {{\n");
+    let mut text = format!("{}table inet {CONNTRACK_TABLE} {{\n", render_deletion(CONNTRACK_TABLE));
     for (chain, lines) in chains.iter().filter(|(_, lines)| !lines.is_empty()) {
         text += &format!("  {chain}; policy accept;\n");
         for line in lines {

@@ -4,7 +4,7 @@
 use lvsmesh_core::kernel_diff::ipvs_settings::COPY_GROUP;
 use nix::unistd::geteuid;
 
-use super::{apply_script, run_nft};
+use super::{apply_script, list_table_as_text, render_deletion};
 use crate::error::KernelError;
 
 pub const TABLE: &str = "lvsmesh_copy";
@@ -19,32 +19,23 @@ pub(crate) struct CopyGuard {
 impl CopyGuard {
     /// Writes the table, unless it is as this agent left it.
     pub(crate) async fn install(&mut self) -> Result<(), KernelError> {
-        if self.listing.is_some() && list().await == self.listing {
+        if self.listing.is_some() && list_table_as_text(TABLE).await == self.listing {
             return Ok(());
         }
         apply_script("set nftables table", TABLE, &render_script(geteuid().as_raw())).await?;
-        self.listing = list().await;
+        self.listing = list_table_as_text(TABLE).await;
         Ok(())
     }
 
     pub(crate) async fn remove(&mut self) -> Result<(), KernelError> {
         self.listing = None;
-        apply_script("remove nftables table", TABLE, &render_deletion()).await
+        apply_script("remove nftables table", TABLE, &render_deletion(TABLE)).await
     }
-}
-
-async fn list() -> Option<Vec<u8>> {
-    let output = run_nft("read nftables table", TABLE, &["list", "table", "inet", TABLE], "").await;
-    output.ok().flatten().filter(|it| it.status.success()).map(|it| it.stdout)
-}
-
-fn render_deletion() -> String {
-    format!("add table inet {TABLE}\ndelete table inet {TABLE}\n")
 }
 
 /// The kernel's own socket has no user, so the rule does not match its packets.
 fn render_script(user: u32) -> String {
-    let deletion = render_deletion();
+    let deletion = render_deletion(TABLE);
     format!(
         "{deletion}table inet {TABLE} {{
   chain output {{

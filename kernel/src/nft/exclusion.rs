@@ -4,7 +4,7 @@
 
 use lvsmesh_core::kernel_target::BlockedVips;
 
-use super::{apply_script, run_nft};
+use super::{apply_script, list_table_as_text, render_deletion};
 use crate::error::KernelError;
 
 pub const TABLE: &str = "lvsmesh_exclusion";
@@ -35,22 +35,17 @@ pub async fn replace_exclusion_table(vips: &BlockedVips) -> Result<(), KernelErr
 ///
 /// If `nft` is missing, fails or times out.
 pub async fn delete_exclusion_table() -> Result<(), KernelError> {
-    apply_script("remove nftables table", TABLE, &render_deletion()).await
+    apply_script("remove nftables table", TABLE, &render_deletion(TABLE)).await
 }
 
 /// Returns the table's listing, or `None` if it does not exist or cannot be read. Reloading a firewall may remove the
 /// table, or restore one that was saved with it.
 pub async fn list_exclusion_table() -> Option<Vec<u8>> {
-    let output = run_nft("read nftables table", TABLE, &["list", "table", "inet", TABLE], "").await;
-    output.ok().flatten().filter(|it| it.status.success()).map(|it| it.stdout)
-}
-
-fn render_deletion() -> String {
-    format!("add table inet {TABLE}\ndelete table inet {TABLE}\n")
+    list_table_as_text(TABLE).await
 }
 
 fn render_script(vips: &BlockedVips) -> String {
-    let mut text = format!("{}table inet {TABLE} {{\n{CHAIN_START}", render_deletion());
+    let mut text = format!("{}table inet {TABLE} {{\n{CHAIN_START}", render_deletion(TABLE));
     for (version, is_ipv6) in [("ip", false), ("ip6", true)] {
         let mut addresses: Vec<String> = Vec::new();
         for (address, open_ports) in vips.iter().filter(|(it, _)| it.is_ipv6() == is_ipv6) {
