@@ -8,6 +8,9 @@ use super::Record;
 /// Limits the agent's memory for one copy to about 30 MB.
 const MAX_ENTRIES: usize = 2_000_000;
 const MAX_PASSES: u32 = 12;
+/// Once a listing is known to skip rows, so many passes in a row must find nothing. Adjacent rows are skipped together,
+/// so a pass that skips a twentieth of the table also misses all of the last few rows in one of twenty copies.
+const CLEAN_PASSES_AFTER_SKIPS: u32 = 3;
 
 const MIN_PERIOD: Duration = Duration::from_mins(1);
 /// The periodic copies take at most this part of the time.
@@ -28,6 +31,8 @@ pub struct TableCopy {
     /// The lasting entries that this pass was the first to send, unless the stream has carried them since.
     discovered: BTreeSet<u64>,
     passes: u32,
+    /// The number of the last pass that has discovered an entry.
+    last_discovery: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,10 +73,14 @@ impl TableCopy {
     /// Judges a pass. The stream must have been flushed since the pass read its last row.
     pub fn finish_pass(&mut self) -> PassResult {
         self.passes += 1;
-        let has_discovered = !std::mem::take(&mut self.discovered).is_empty();
-        if self.is_full() || (has_discovered && self.passes >= MAX_PASSES) {
+        if !std::mem::take(&mut self.discovered).is_empty() {
+            self.last_discovery = self.passes;
+        }
+        let clean_passes_needed =
+            if self.last_discovery > 1 { CLEAN_PASSES_AFTER_SKIPS } else { 1 };
+        if self.is_full() || self.last_discovery >= MAX_PASSES {
             PassResult::Failed
-        } else if has_discovered {
+        } else if self.passes - self.last_discovery < clean_passes_needed {
             PassResult::Repeat
         } else {
             PassResult::Complete
@@ -124,8 +133,22 @@ mod tests {
             (sent, copy.finish_pass())
         };
         assert_eq!(pass(&[1, 2]), (2, PassResult::Repeat));
+        assert_eq!(pass(&[2]), (0, PassResult::Complete));
+    }
+
+    #[test]
+    fn one_clean_pass_is_not_enough_once_a_pass_has_skipped_rows() {
+        let mut copy = TableCopy::default();
+        let mut pass = |ports: &[u16]| {
+            let sent = ports.iter().filter(|port| copy.should_send(&connection(**port, 3))).count();
+            (sent, copy.finish_pass())
+        };
+        assert_eq!(pass(&[1]), (1, PassResult::Repeat));
+        assert_eq!(pass(&[1, 2]), (1, PassResult::Repeat));
+        assert_eq!(pass(&[1, 2]), (0, PassResult::Repeat));
         assert_eq!(pass(&[1, 2, 3]), (1, PassResult::Repeat));
-        assert_eq!(pass(&[2, 3]), (0, PassResult::Complete));
+        let results = [(); 3].map(|()| pass(&[1, 2, 3]).1);
+        assert_eq!(results, [PassResult::Repeat, PassResult::Repeat, PassResult::Complete]);
     }
 
     #[test]
