@@ -16,6 +16,7 @@ mod agent_process;
 mod liveness_lock;
 mod process;
 mod protocol;
+mod services;
 mod shared_memory;
 
 pub use process::main;
@@ -34,6 +35,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use lvsmesh_core::kernel_diff::ServiceKey;
+use lvsmesh_core::kernel_target::HandedOverServices;
 
 /// The agent's handle to its guard process: the pipe, and a copy of everything registered over it.
 ///
@@ -190,13 +192,18 @@ impl Guard {
     pub(crate) fn set_services_to_remove(
         &self,
         services: &BTreeSet<ServiceKey>,
-        handed_over: &BTreeSet<ServiceKey>,
+        handed_over: &HandedOverServices,
     ) {
         let mut state = self.lock_state();
         let mut previous = std::mem::take(&mut state.services);
         for &key in services {
-            let line =
-                if handed_over.contains(&key) { Line::HandOver(key) } else { Line::Serve(key) };
+            let line = if handed_over.unchanged.contains(&key) {
+                Line::HandOver(key)
+            } else if handed_over.for_known_connections.contains(&key) {
+                Line::HandOverKnown(key)
+            } else {
+                Line::Serve(key)
+            };
             if previous.remove(&key).as_ref() != Some(&line) {
                 state.send_line(line.clone());
             }

@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::error_chain::chain;
-use lvsmesh_core::kernel_diff::{Action, ServiceKey, TableAction};
-use lvsmesh_core::kernel_target::HANDOVER_TIME;
+use lvsmesh_core::kernel_diff::ServiceKey;
 use lvsmesh_core::lease::Message;
 use lvsmesh_core::lease::wire::{MAX_LEN, RelinquishSender};
 use lvsmesh_core::time::{Mono, nanos};
+use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::bind_with_priority;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::egress_filter::Program;
@@ -24,15 +24,14 @@ use lvsmesh_kernel::raw::{
     AnyVrrpSocket, lock_memory, set_highest_nice_priority, set_real_time_priority,
 };
 use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
-use lvsmesh_kernel::{Errno, Kernel, KernelError, Linux};
 use nix::sys::signal::{SigSet, Signal};
 
 use super::agent_process::AgentProcess;
 use super::liveness_lock::{LOCK, acquire_guard_lock, wait_for_liveness_lock};
 use super::protocol::{Credentials, Goodbye};
+use super::services::{self, Removal};
 use super::shared_memory::{CHECKS_UNTIL_HUNG, HangDetector, SharedMemory};
 use super::{Line, Vip};
-use crate::node::sysctl_pause::SysctlPause;
 use crate::transport::lease_hmac::Authenticator;
 
 /// How long a new guard waits for its predecessor to finish cleaning up.
@@ -100,7 +99,7 @@ pub fn main(run_dir: &Path) -> Result<(), GuardFault> {
     let AgentWatcher { registered, agent_process, .. } = watcher;
     tracing::warn!(
         vips = registered.vips.len(),
-        services = registered.services_to_remove.len() + registered.handed_over_services.len(),
+        services = registered.services.len(),
         "the agent died; removing its VIPs"
     );
     let mut not_removed = remove_vips(&registered, &mut routes);
@@ -109,14 +108,11 @@ pub fn main(run_dir: &Path) -> Result<(), GuardFault> {
     if not_removed == 0 {
         send_relinquish(&registered, &page);
     }
-    not_removed += remove_services(&registered.services_to_remove);
+    not_removed += services::begin_removal(&registered.services);
     if registered.may_have_vip_routing {
         not_removed += remove_vip_routing();
     }
-    if !registered.handed_over_services.is_empty() {
-        std::thread::sleep(HANDOVER_TIME);
-        not_removed += remove_services(&registered.handed_over_services);
-    }
+    not_removed += services::finish_removal(&registered.services);
     if not_removed == 0 {
         remove_egress_filters(&registered, &mut routes);
     }
@@ -143,8 +139,7 @@ struct RegisteredState {
     vips: BTreeSet<Vip>,
     /// Keyed by VIP group name and unicast destination (`None` for multicast).
     priority_zero_adverts: BTreeMap<(String, Option<IpAddr>), Goodbye>,
-    services_to_remove: BTreeSet<ServiceKey>,
-    handed_over_services: BTreeSet<ServiceKey>,
+    services: BTreeMap<ServiceKey, Removal>,
     filtered_interfaces: BTreeSet<u32>,
     may_have_vip_routing: bool,
 }
@@ -343,16 +338,16 @@ impl AgentWatcher {
                 registered.priority_zero_adverts.retain(|(name, _), _| *name != group);
             }
             Line::Serve(key) => {
-                registered.handed_over_services.remove(&key);
-                registered.services_to_remove.insert(key);
+                registered.services.insert(key, Removal::AtOnce);
             }
             Line::HandOver(key) => {
-                registered.services_to_remove.remove(&key);
-                registered.handed_over_services.insert(key);
+                registered.services.insert(key, Removal::AfterHandover);
+            }
+            Line::HandOverKnown(key) => {
+                registered.services.insert(key, Removal::AfterKnownConnections);
             }
             Line::Unserve(key) => {
-                registered.services_to_remove.remove(&key);
-                registered.handed_over_services.remove(&key);
+                registered.services.remove(&key);
             }
             Line::Routing => registered.may_have_vip_routing = true,
             // `Watch` only needs to wake the loop, and the caller handles `Done`.
@@ -517,47 +512,6 @@ fn remove_vip_routing() -> usize {
     errors.len()
 }
 
-/// Removes the IPVS services. Returns how many could not be removed.
-fn remove_services(services: &BTreeSet<ServiceKey>) -> usize {
-    if services.is_empty() {
-        return 0;
-    }
-    try_remove_services(services).unwrap_or_else(|error| {
-        tracing::error!(error = %chain(&error), "the guard could not reach IPVS");
-        services.len()
-    })
-}
-
-fn try_remove_services(services: &BTreeSet<ServiceKey>) -> Result<usize, KernelError> {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            tracing::error!(%error, "the guard process cannot remove IPVS services: its async runtime did not start");
-            return Ok(services.len());
-        }
-    };
-    runtime.block_on(async {
-        let mut kernel = Linux::open()?;
-        let removals: Vec<Action> =
-            services.iter().map(|key| TableAction::RemoveService(*key).into()).collect();
-        let pause = SysctlPause::of_expiry(&mut kernel).await.unwrap_or_default();
-        let outcomes = kernel.perform_all(&removals.iter().collect::<Vec<_>>()).await;
-        pause.end(&mut kernel).await;
-        let mut not_removed = 0;
-        for outcome in outcomes {
-            match outcome {
-                // ESRCH is a success: the service does not exist.
-                Err(error) if error.errno() != Some(Errno::ESRCH) => {
-                    not_removed += 1;
-                    tracing::error!(error = %chain(&error), "the guard process could not remove an IPVS service");
-                }
-                Ok(()) | Err(_) => {}
-            }
-        }
-        Ok(not_removed)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -614,8 +568,8 @@ mod tests {
         assert_eq!(outcome, Some(AgentExit::Died));
         assert_eq!(registered.vips, BTreeSet::from([vip_with_last_octet(2)]));
         assert_eq!(
-            registered.services_to_remove,
-            BTreeSet::from([ServiceKey::Mark { ipv6: false, mark: 8 }])
+            registered.services,
+            BTreeMap::from([(ServiceKey::Mark { ipv6: false, mark: 8 }, Removal::AtOnce)])
         );
         assert_eq!(registered.voter_addresses, BTreeSet::from(["192.0.2.8:7401".parse().unwrap()]));
         let adverts: Vec<_> =

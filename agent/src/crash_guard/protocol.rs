@@ -75,6 +75,8 @@ pub(crate) enum Line {
     Serve(ServiceKey),
     /// Like `Serve`, for a service that first forwards the packets that arrive until the successor has taken over.
     HandOver(ServiceKey),
+    /// Like `HandOver`, but the service forwards only known connections to other machines.
+    HandOverKnown(ServiceKey),
     /// Unregisters an IPVS service, because it was removed or may remain after the agent dies.
     Unserve(ServiceKey),
     /// Registers that VIP groups may have routes, rules or devices, which the guard must remove if the agent dies.
@@ -110,6 +112,7 @@ impl fmt::Display for Line {
             Self::Drop(Vip { ifindex, address }) => write!(f, "drop {ifindex} {address}"),
             Self::Serve(key) => write!(f, "serve {}", display_service_key(*key)),
             Self::HandOver(key) => write!(f, "handover {}", display_service_key(*key)),
+            Self::HandOverKnown(key) => write!(f, "known {}", display_service_key(*key)),
             Self::Unserve(key) => write!(f, "unserve {}", display_service_key(*key)),
             Self::Routing => f.write_str("routing"),
             Self::Done => f.write_str("done"),
@@ -153,6 +156,7 @@ impl FromStr for Line {
             Some("drop") => Self::Drop(parse_vip(&mut fields)?),
             Some("serve") => Self::Serve(parse_service_key(&mut fields)?),
             Some("handover") => Self::HandOver(parse_service_key(&mut fields)?),
+            Some("known") => Self::HandOverKnown(parse_service_key(&mut fields)?),
             Some("unserve") => Self::Unserve(parse_service_key(&mut fields)?),
             Some("routing") => Self::Routing,
             Some("done") => Self::Done,
@@ -274,6 +278,7 @@ mod tests {
             ("unserve 17 2001:db8::1 0", Line::Unserve(address(Protocol::Udp, "2001:db8::1", 0))),
             ("serve 132 192.0.2.1 7", Line::Serve(address(Protocol::Sctp, "192.0.2.1", 7))),
             ("handover mark 6 7", Line::HandOver(ServiceKey::Mark { ipv6: true, mark: 7 })),
+            ("known mark 4 7", Line::HandOverKnown(ServiceKey::Mark { ipv6: false, mark: 7 })),
             ("serve mark 4 7", Line::Serve(ServiceKey::Mark { ipv6: false, mark: 7 })),
             ("unserve mark 6 7", Line::Unserve(ServiceKey::Mark { ipv6: true, mark: 7 })),
             ("done", Line::Done),

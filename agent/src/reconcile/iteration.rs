@@ -361,7 +361,7 @@ impl<K: Kernel> RoundRunner<K> {
             // agent.
             let services =
                 if is_dual_role { services_to_remove(&work.record, plan) } else { BTreeSet::new() };
-            guard.set_services_to_remove(&services, &self.handed_over.unchanged);
+            guard.set_services_to_remove(&services, &self.handed_over);
         }
         let resting_actions = self.resting_weight_actions(&compared_services, &observed, plan);
         if work.ops.is_empty() {
@@ -461,7 +461,7 @@ impl<K: Kernel> RoundRunner<K> {
         self.persist_ownership(settled)?;
         if let Some(guard) = self.guard.as_ref().filter(|_| is_dual_role) {
             let services = services_to_remove(settled, &self.planner.plan());
-            guard.set_services_to_remove(&services, &self.handed_over.unchanged);
+            guard.set_services_to_remove(&services, &self.handed_over);
         }
         Ok(())
     }

@@ -63,9 +63,9 @@ impl StandbyService {
 /// The IPVS services that a real server with this plan keeps for [`HANDOVER_TIME`] after a tenure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HandedOverServices {
-    /// Those that need no change, so that they can also outlast a crash of the agent.
     pub unchanged: BTreeSet<ServiceKey>,
-    pub has_others: bool,
+    /// Those in which the other machines get weight 0.
+    pub for_known_connections: BTreeSet<ServiceKey>,
 }
 
 impl HandedOverServices {
@@ -76,7 +76,7 @@ impl HandedOverServices {
             match StandbyService::after_release(state, service, runs_copy) {
                 StandbyService::Absent => {}
                 StandbyService::Complete => found.unchanged.extend(keys),
-                StandbyService::KnownConnections => found.has_others = true,
+                StandbyService::KnownConnections => found.for_known_connections.extend(keys),
             }
         }
         found
