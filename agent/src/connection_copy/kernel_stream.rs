@@ -16,7 +16,7 @@ use lvsmesh_kernel::ipvs::copy_sockets::{open_listener, read_queue};
 use tokio::net::UdpSocket;
 use tokio::sync::{Mutex, broadcast, watch};
 use tokio::task::yield_now;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::ConnectionCopy;
 
@@ -26,6 +26,9 @@ const CHUNK_LEN: usize = 16 << 10;
 const MAX_QUEUED_CHUNKS: usize = 1024;
 /// The socket cannot have overflowed unless this many chunks are read from it without a pause.
 const CHUNKS_PER_DROP_CHECK: usize = 4;
+
+/// The pause in which messages accumulate. A chunk costs about as much to send as the records of several messages.
+const BATCHING_TIME: Duration = Duration::from_millis(25);
 
 /// The daemon waits 20 ms before it sends a full message.
 const FLUSH_RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -81,12 +84,17 @@ impl KernelStream {
                 let now = read_queue(COPY_MASTER_PORT).map_or(drops, |queue| queue.drops);
                 chunk.follows_gap |= std::mem::replace(&mut drops, now) != now;
             }
-            let flushed = chunk.flushed;
+            let (flushed, length) = (chunk.flushed, chunk.records.len());
             if !chunk.records.is_empty() || chunk.follows_gap {
                 let _has_subscribers = self.chunks.send(Arc::new(chunk));
             }
             self.flushed.send_if_modified(|it| std::mem::replace(it, flushed) != flushed);
-            yield_now().await;
+            let is_flushing = self.awaited.load(Ordering::Relaxed) != flushed;
+            if is_flushing || length == 0 || length >= CHUNK_LEN {
+                yield_now().await;
+            } else {
+                sleep(BATCHING_TIME).await;
+            }
         }
     }
 

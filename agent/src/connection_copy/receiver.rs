@@ -79,6 +79,8 @@ struct Receiver {
     /// Whether this director was handing the groups over when the copy began. Its newest entries may then still be on
     /// their way to the holder.
     was_handing_over: bool,
+    /// The [`Self::exception`] that the holder was last told.
+    reported_exception: Option<String>,
 }
 
 impl Receiver {
@@ -100,6 +102,7 @@ impl Receiver {
             opened_at: raw_now(),
             last_record_at: Mono::default(),
             was_handing_over: false,
+            reported_exception: None,
             copy,
             name,
             groups,
@@ -147,7 +150,12 @@ impl Receiver {
                     self.inject(&templates).await?;
                 }
                 Ok(()) = self.roles.changed() => self.check_roles()?,
-                Ok(()) = self.table.changed() => has_gap = self.intake.has_missed_records(&self.table.borrow()),
+                Ok(()) = self.table.changed() => {
+                    // The holder learns a new exception at the end of the next copy.
+                    let exception = self.exception();
+                    has_gap = self.reported_exception.take_if(|it| *it != exception).is_some();
+                    has_gap |= self.intake.has_missed_records(&self.table.borrow());
+                }
                 Ok(()) = self.ended_streams.changed() => {
                     // Another director's records may have overwritten this holder's.
                     let (groups, last_record_at) = &*self.ended_streams.borrow();
@@ -193,6 +201,7 @@ impl Receiver {
                 self.confirm().await?;
                 self.record_legacy(after(batch.uncertain_ms));
                 receipt.exception = self.exception();
+                self.reported_exception = Some(receipt.exception.clone());
             }
             Step::AbandonCopy => {
                 self.intake.end_copy();
