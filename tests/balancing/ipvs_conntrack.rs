@@ -3,6 +3,7 @@
 
 mod firewalls;
 mod forward_chain;
+mod nat_failover;
 mod published_port;
 mod source_nat;
 

@@ -3,15 +3,18 @@
 mod faults;
 mod load;
 mod obstacles;
-mod site;
+mod sctp;
+mod trial;
 
+use std::net::Ipv4Addr;
 use std::thread::sleep;
 use std::time::Duration;
 
-use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1, VIP};
+use lvsmesh_tests::connections::Connections;
+use lvsmesh_tests::copy_site::{A, ACK, B, HASHED_PORT, Shape, Site, TIMEOUT};
+use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::eventually;
 use nix::sys::signal::Signal;
-use site::{A, B, HASHED_PORT, Shape, Site, TIMEOUT};
 
 /// The kernel holds a record back for up to 3 s.
 const KERNEL_DELAY: Duration = Duration::from_millis(3500);
@@ -56,17 +59,61 @@ fn direct_routing_with_a_standby_that_is_a_real_server_keeps_every_client() {
     assert_year_breaks_nothing(Shape::default());
 }
 
-#[test]
-fn nat_keeps_every_client() {
+fn nat() -> Shape {
     let service_keys = ", forwarding: nat, gateway: inside";
     let groups =
         ", { name: inside, addresses: [192.168.3.200], interface: eth0, vrrp: { vrid: 52 } }";
-    assert_year_breaks_nothing(Shape {
-        service_keys,
-        groups,
-        has_dual_role: false,
-        ..Shape::default()
+    Shape { service_keys, groups, has_dual_role: false, ..Shape::default() }
+}
+
+#[test]
+fn nat_keeps_every_client() {
+    assert_year_breaks_nothing(nat());
+}
+
+#[test]
+fn standby_that_is_a_nat_real_server_serves_its_clients_and_announces_that_it_loses_them() {
+    let own = LVS_2.1.octets()[3];
+    let mut site = Site::start(Shape { has_dual_role: true, ..nat() });
+    eventually("the status names the exception", Duration::from_secs(3), || {
+        site.wait_for_copy(B, "complete").contains("the NAT connections to itself").then_some(())
     });
+    site.connect();
+    sleep(KERNEL_DELAY);
+    site.assert_all_clients_keep_their_servers("the standby has got their records");
+
+    let warnings = site.move_to(B);
+    assert!(warnings.contains("of service plain: they have not been copied"), "{warnings}");
+    site.forget_clients(|_, server| server == own);
+    site.assert_all_clients_keep_their_servers("its takeover");
+
+    site.connect();
+    assert_eq!(site.move_to(A), "");
+    site.assert_all_clients_keep_their_servers("its handover");
+}
+
+#[test]
+fn routed_group_is_served_by_both_directors_beside_the_copy_under_the_recommended_profile() {
+    const ROUTED_VIP: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 10);
+    let fleet_keys = ", ipvs: { sysctls: { profile: recommended } }";
+    let mut site = Site::start(Shape { fleet_keys, has_dual_role: false, ..Shape::default() });
+    let groups = ", { name: anycast, addresses: [198.51.100.10], attach: routed }";
+    let service = format!("  - {{ name: routed, vip: anycast, port: {HASHED_PORT}, pool: web }}\n");
+    site.apply(&Shape { groups, ..site.shape }.document("", &service));
+    site.wait_for_copy(B, "complete");
+    site.connect();
+
+    let route_through = |site: &Site, director: Ipv4Addr| {
+        site.fleet.lab.run_on(CLIENT.0, &format!("ip route replace {ROUTED_VIP} via {director}"));
+    };
+    route_through(&site, LVS_2.1);
+    let mut routed =
+        Connections::open(site.fleet.client(), (ROUTED_VIP, HASHED_PORT).into(), 10, TIMEOUT);
+    let servers = routed.probe_servers();
+    site.lvsctl("failover --vip web --to lvs-2");
+    site.assert_all_clients_keep_their_servers("a planned move");
+    route_through(&site, LVS_1.1);
+    assert_eq!(routed.count_survivors(&servers), 10);
 }
 
 #[test]
@@ -115,7 +162,7 @@ fn standby_that_is_a_real_server_counts_the_copied_connections() {
 fn stray_packets_make_entries_only_around_a_takeover() {
     let mut site = Site::start(Shape::default());
     let accepts_stray_packets = |site: &Site, holder: &str, client: u32| {
-        site.send_segments((VIP, HASHED_PORT), client..client + 1, &[site::ACK]);
+        site.send_segments((VIP, HASHED_PORT), client..client + 1, &[ACK]);
         site.established_clients(holder).contains(&client)
     };
     assert!(!accepts_stray_packets(&site, A, 1), "the first claim is no takeover");

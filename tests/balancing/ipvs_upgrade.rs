@@ -2,11 +2,13 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::thread::sleep;
 use std::time::Duration;
 
 use lvsmesh_core::version::OLDEST;
 use lvsmesh_tests::agent::previous_release;
 use lvsmesh_tests::connections::{Connections, start_tcp_echo};
+use lvsmesh_tests::copy_site::{A, B, HASHED_PORT, Shape, Site};
 use lvsmesh_tests::document::{self, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Options, reference_lab};
 use lvsmesh_tests::{Fleet, Lab, eventually, scaled, timing};
@@ -179,4 +181,30 @@ fn version_10_is_upgraded_with_the_leader_last() {
     let mut upgrade = Upgrade::start(Some(VERSION_10_RELEASE));
     assert_eq!(upgrade.cluster_version(), 10);
     upgrade.upgrade_with_the_leader_last();
+}
+
+#[test]
+fn finalizing_copies_the_connections_that_are_already_open() {
+    let mut site = Site::start_release(Shape::default(), Some(previous_release()));
+    site.connect();
+    site.forget_clients(|port, _| port != HASHED_PORT);
+    for name in [RS_1.0, "rs-2", B, A] {
+        site.wait_until_holder_can_stop(A);
+        let agent = site.fleet.agent_mut(name);
+        assert!(agent.stop_with(Signal::SIGTERM).success());
+        agent.set_release(None);
+        agent.start();
+        site.wait_until_ready();
+    }
+    site.move_to(B);
+    site.connect();
+    assert_eq!(site.shell(B, "ipvsadm -L --daemon"), "", "cluster version 11 has no copy");
+
+    // The hashed connections stay idle, so only the first holder has their entries.
+    site.lvsctl("upgrade finalize --yes");
+    site.wait_for_copy(A, "complete");
+    sleep(Duration::from_secs(12));
+    site.assert_all_clients_keep_their_servers("finalizing");
+    assert_eq!(site.move_to(A), "");
+    site.assert_all_clients_keep_their_servers("the first move after finalizing");
 }

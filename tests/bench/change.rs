@@ -11,7 +11,7 @@ use std::assert_matches;
 use std::fmt::Write as _;
 use std::io::{BufRead as _, BufReader};
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -51,7 +51,8 @@ fn main() {
     let watcher = RevisionWatcher::start(&fleet);
     println!("{:32} {:>9} {:>12} {:>5}", "command", "took", "written", "seen");
     let run = |label: &str, args: &[&str]| {
-        let (revisions_before, bytes_written) = (watcher.revision_count(), bytes_written(&fleet));
+        let (revisions_before, bytes_written) =
+            (watcher.revision_count(), fleet.agent(LVS_1.0).bytes_written());
         let started_at = Instant::now();
         let run = fleet.ctl.run(args);
         let elapsed = started_at.elapsed();
@@ -64,7 +65,7 @@ fn main() {
             eventually("the watcher is told", Duration::from_secs(60), || has_new_revisions(1));
         }
         std::thread::sleep(Duration::from_secs(2));
-        let bytes = self::bytes_written(&fleet).saturating_sub(bytes_written);
+        let bytes = fleet.agent(LVS_1.0).bytes_written().saturating_sub(bytes_written);
         println!(
             "{label:32} {:7.3} s {:8} KiB {:5}",
             elapsed.as_secs_f64(),
@@ -78,6 +79,13 @@ fn main() {
             .expect("the lab is writable");
         path.to_string_lossy().into_owned()
     };
+    // Without IPVS, a VIP with services is never ready.
+    for (round, waits) in (1..=arguments.rounds * 2).zip([false, true].into_iter().cycle()) {
+        let priority = format!("vrrp.priority={}", 100 + round % 100);
+        let (label, wait): (_, &[&str]) =
+            if waits { ("vip set --wait ready", &["--wait", "ready"]) } else { ("vip set", &[]) };
+        run(label, &[&["vip", "set", "web", &priority, "--yes"], wait].concat());
+    }
     let initial = write_document("whole.yaml", 1);
     run("lint", &["lint", "-f", &initial]);
     run("plan: all is new", &["plan", "-f", &initial]);
@@ -121,14 +129,6 @@ fn document_with_weight(arguments: &Arguments, weight: u32) -> String {
     }
     let pools_and_services = format!("pools:\n{pools}services:\n{services}");
     Document { pools_and_services, ..Document::vip_only() }.to_yaml()
-}
-
-/// Returns the number of bytes that the first director's agent has written to disk.
-fn bytes_written(fleet: &Fleet) -> u64 {
-    let io = format!("/proc/{}/io", fleet.agent(LVS_1.0).process().pid());
-    let io = std::fs::read_to_string(Path::new(&io)).unwrap_or_default();
-    let bytes = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
-    bytes.and_then(|bytes| bytes.parse().ok()).unwrap_or_default()
 }
 
 /// Counts the revisions that `lvsctl status --watch` reports.

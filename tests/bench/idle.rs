@@ -219,6 +219,8 @@ fn measure(setup: Setup, options: &Options) {
     };
     let labs = fleets.iter().map(|(_, fleet)| &fleet.lab).chain([&keepalived_lab]);
     let meters: Vec<Vec<CpuMeter>> = labs.map(start_meters).collect();
+    let written = || Vec::from_iter(fleets.iter().map(|(_, it)| it.agent(LVS_2.0).bytes_written()));
+    let written_before = written();
     std::thread::sleep(Duration::from_secs(options.seconds));
     let readings: Vec<Vec<_>> =
         meters.iter().map(|lab| lab.iter().map(CpuMeter::read).collect()).collect();
@@ -245,6 +247,10 @@ fn measure(setup: Setup, options: &Options) {
         let ratios: Vec<String> =
             roles.iter().zip(readings[0].iter().zip(other)).map(ratio).collect();
         println!("CPU time of {} / {label}: {}", labels[0], ratios.join(", "));
+    }
+    for ((label, before), after) in labels.iter().zip(written_before).zip(written()) {
+        let megabytes_a_day = (after - before) * 86_400 / options.seconds / 1_000_000;
+        println!("{label}: {} writes {megabytes_a_day} MB a day", LVS_2.0);
     }
     if tenures() != tenures_before {
         println!("A fleet had an election meanwhile, so its holder and standby may have swapped.");

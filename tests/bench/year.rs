@@ -1,81 +1,107 @@
-//! Counts the connections that a site's year breaks. Needs root and IPVS.
+//! Counts the clients that a site's year separates from their real servers. Needs root and IPVS.
 //!
 //! ```text
-//! LVSMESH_SLOW=1 tests/vm/boot --virtual-time --limit 5400 target/debug/year lvsmesh keepalived nat
+//! LVSMESH_SLOW=1 tests/vm/boot --virtual-time --limit 5400 target/debug/year --layout nat lvsmesh keepalived
 //! ```
 //!
-//! Before each operation, a client opens 200 connections: downloads and uploads of 5 KiB/s, and idle ones. It also opens
-//! a short connection every 50 ms. A long connection is broken unless its real server answers a last question within
-//! 30 s. Those to a machine that goes down are not counted. The real servers have the weights 2 (`lvs-2`, which is
-//! also a director), 3 and 1, and the last one is the one that is removed, is drained, fails or gets weight 2.
+//! The clients stay from one operation to the next, and only lost ones are replaced. There are downloads and uploads of
+//! 5 KiB/s, idle connections, UDP flows and persistent clients. During each operation, a new connection is also opened
+//! every 100 ms. A client is lost unless its real server answers a question after the operation, within 20 s. Those of
+//! a machine that goes down are not counted.
+//!
+//! The real servers have the weights 9, 3 and, with direct routing, 6 for `lvs-2`, which is also a director. The one
+//! with weight 3 is drained, fails or is removed.
+
+use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
-use lvsmesh_tests::cluster::DIRECTORS;
-use lvsmesh_tests::year::{FleetSite, KeepalivedSite, Losses, Operation, Site};
+use lvsmesh_tests::process::compared_releases;
+use lvsmesh_tests::year::{
+    FleetSite, KeepalivedSite, Layout, Losses, Operation, Setup, Site, Year,
+};
+
+/// Each director is the holder once in a move and in a host's crash.
+const OPERATIONS: [Operation; 13] = [
+    Operation::Move,
+    Operation::Move,
+    Operation::RollingReinstall,
+    Operation::MoveAfterDrain,
+    Operation::MoveAfterFailure,
+    Operation::RollingReboot,
+    Operation::MoveAfterDeployment,
+    Operation::MoveAfterScaleOut,
+    Operation::MoveAfterCanary,
+    Operation::DaemonCrash,
+    Operation::HostCrash,
+    Operation::HostCrash,
+    Operation::RemoveServer,
+];
 
 #[derive(Parser)]
 struct Options {
-    #[arg(long, default_value_t = 200)]
+    /// The number of long connections. There are a third as many UDP flows, and as many persistent clients.
+    #[arg(long, default_value_t = 60)]
     connections: usize,
-    /// Runs only the operations whose name contains this text.
-    #[arg(long, default_value = "")]
-    only: String,
+    #[arg(long, default_value = "direct")]
+    layout: Layout,
+    /// The delay on the way to the client.
+    #[arg(long, default_value_t = 0)]
+    delay_ms: u64,
+    /// Runs these operations instead, in this order.
+    #[arg(long, value_delimiter = ',')]
+    operations: Vec<Operation>,
     #[arg(required = true)]
     sites: Vec<Software>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Software {
-    /// Direct routing, with default settings.
+    /// With default settings.
     Lvsmesh,
-    /// Direct routing, with default settings and `wlc`.
+    /// The same with the programs in `LVSMESH_BASELINE`.
+    Baseline,
+    /// With default settings and `wlc`.
     Keepalived,
-    /// lvsmesh with NAT and `sync`.
-    Nat,
+    /// The same with `lvs_sync_daemon`.
+    KeepalivedSync,
 }
 
-fn operations() -> impl Iterator<Item = Operation> {
-    let on_directors = [
-        Operation::Move,
-        Operation::RollingReinstall,
-        Operation::Reboot,
-        Operation::DaemonCrash,
-        Operation::HostCrash,
-    ];
-    let on_pool = [
-        Operation::AddServer,
-        Operation::RemoveServer,
-        Operation::MoveAfterDrain,
-        Operation::MoveAfterFailure,
-        Operation::MoveAfterNewWeight,
-    ];
-    on_directors.into_iter().flat_map(|operation| DIRECTORS.map(operation)).chain(on_pool)
+fn run_year<S: Site>(site: S, software: Software, options: &Options) {
+    let mut year = Year::start(site, options.connections);
+    year.set_delay(Duration::from_millis(options.delay_ms));
+    let operations =
+        if options.operations.is_empty() { &OPERATIONS[..] } else { &options.operations };
+    for &operation in operations {
+        let Losses { busy, idle, new, young, unanswered, flows, persistent } =
+            year.measure(operation);
+        println!(
+            "| {software:?} | {operation:?} | {busy} | {idle} | {new} | {young} | {unanswered} | {flows} | \
+             {persistent} |"
+        );
+    }
 }
 
 fn main() {
     let options = Options::parse();
-    println!("| site | operation | long | broken, busy | broken, idle | short | failed |");
-    println!("|---|---|---|---|---|---|---|");
-    for software in options.sites {
-        let run_year = |site: &mut dyn Site| {
-            for operation in operations().filter(|it| format!("{it:?}").contains(&options.only)) {
-                let Losses { long, broken_busy, broken_idle, short, failed_short } =
-                    operation.measure(site, options.connections);
-                println!(
-                    "| {software:?} | {operation:?} | {long} | {broken_busy} | {broken_idle} | {short} | {failed_short} |"
-                );
-            }
-        };
+    println!(
+        "| site | operation | busy | idle | new | young | unanswered | UDP flows | persistent |"
+    );
+    println!("{}|", "|---".repeat(9));
+    let setup = Setup::new(options.layout);
+    for &software in &options.sites {
         match software {
-            Software::Keepalived => run_year(&mut KeepalivedSite::start()),
-            Software::Nat => run_year(&mut FleetSite::start(true)),
-            Software::Lvsmesh => {
-                let mut site = FleetSite::start(false);
-                run_year(&mut site);
-                site.wait_until_ready();
-                println!(
-                    "\nShares of 10,000 connections, in per cent of the weights: {:?}\n",
-                    site.shares(10_000)
+            Software::Lvsmesh => run_year(FleetSite::start(setup, None), software, &options),
+            Software::Baseline => {
+                let baseline = compared_releases().into_iter().find_map(|(_, directory)| directory);
+                let directory = baseline.expect("LVSMESH_BASELINE names a directory");
+                run_year(FleetSite::start(setup, Some(directory)), software, &options);
+            }
+            Software::Keepalived => run_year(KeepalivedSite::start(setup), software, &options),
+            Software::KeepalivedSync => {
+                run_year(
+                    KeepalivedSite::start(Setup { has_sync: true, ..setup }),
+                    software,
+                    &options,
                 );
             }
         }

@@ -51,9 +51,9 @@ fn run_demo(offer_shell: bool) {
     let mut deployment = start_deployment();
     show_load_balancing(&deployment);
     show_ipvs_table(&deployment);
+    let download = show_rolling_deployment(&deployment);
 
     let (client, prober) = (deployment.start_client(), deployment.start_prober());
-    let download = Download::start(deployment.fleet.client());
     let windows = [show_holder_crash, show_failback].map(|show| {
         let window = show(&mut deployment, &prober);
         download.show_progress();
@@ -114,6 +114,26 @@ fn show_ipvs_table(deployment: &ReferenceDeployment) {
             "{address} is in the table with weight 3"
         );
     }
+}
+
+/// Returns a download that has started while a server was drained, so that no hash can be relied on to find its server.
+fn show_rolling_deployment(deployment: &ReferenceDeployment) -> Download {
+    print_heading(
+        "A rolling deployment drains each real server in turn. A download starts meanwhile",
+    );
+    let run = |command: &str| {
+        print_command(&format!("lvsctl {command}"));
+        let arguments = Vec::from_iter(["--timeout", "60s"].into_iter().chain(command.split(' ')));
+        let _done = deployment.fleet.ctl.run(&arguments).expect_success();
+    };
+    run(&format!("drain {}", RS_1.1));
+    run(&format!("undrain {} --wait", RS_1.1));
+    run(&format!("drain {}", LVS_2.1));
+    let download = Download::start(deployment.fleet.client());
+    run(&format!("undrain {} --wait", LVS_2.1));
+    // A crash may lose the connections of the last 3 s.
+    std::thread::sleep(Duration::from_secs(3));
+    download
 }
 
 fn print_failover_result(

@@ -329,6 +329,15 @@ impl Agent {
         self.process.as_ref().unwrap_or_else(|| panic!("the agent of {} does not run", self.name))
     }
 
+    /// Returns the number of bytes that the running agent has written to disk.
+    #[must_use]
+    pub fn bytes_written(&self) -> u64 {
+        let io = std::fs::read_to_string(format!("/proc/{}/io", self.process().pid()))
+            .unwrap_or_default();
+        let bytes = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
+        bytes.and_then(|bytes| bytes.parse().ok()).unwrap_or_default()
+    }
+
     /// Whether the test has started the agent and not stopped it.
     #[must_use]
     pub fn is_running(&self) -> bool {

@@ -4,7 +4,7 @@
 //!   Lab       namespaces, a switch, links that can be cut            netns, link, lab
 //!   Fleet     agents, certificates and lvsctl on a lab's nodes       pki, agent, ctl, fleet
 //!   Cluster   a fleet or keepalived pair, and failure scenarios      cluster, disk, accidents
-//!   year      work on a load balancer under open connections         year
+//!   year      work on a load balancer under open connections         year, copy_site
 //!   Routed    directors behind a BGP router                          routed
 //!   Site      booted machines with the package                       machine, site, readme, managers
 //!   peers     keepalived, FRR, tshark, DNS, OTLP, a browser          process, peers, browser
@@ -27,6 +27,7 @@ pub mod ci_job;
 pub mod cluster;
 pub mod concurrency;
 pub mod connections;
+pub mod copy_site;
 pub mod cpu_usage;
 pub mod ctl;
 pub mod differential;

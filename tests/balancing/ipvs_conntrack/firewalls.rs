@@ -15,9 +15,9 @@ use super::{
 use crate::markdown::{fenced_blocks, section};
 
 const INSTALL_GUIDE: &str = include_str!("../../../docs/install.md");
-const TESTS_DIRECTORY: &str = env!("CARGO_MANIFEST_DIR");
+pub(super) const TESTS_DIRECTORY: &str = env!("CARGO_MANIFEST_DIR");
 
-const NEW_ONLY_FIREWALL: &str = "flush ruleset
+pub(super) const NEW_ONLY_FIREWALL: &str = "flush ruleset
 table inet filter {
   chain input {
     type filter hook input priority 0; policy drop;
@@ -28,17 +28,17 @@ table inet filter {
   }
 }";
 
-/// Runs the manual's ufw commands on the holder, with a private copy of `/etc/ufw`.
+/// Runs the manual's ufw commands on a director, with a private copy of `/etc/ufw`.
 ///
 /// `ufw` is slow in an emulated VM, so one subnet stands for the manual's sources. The service's port is opened in the
 /// rule files, and the firewall is started as at boot.
-fn enable_ufw(lab: &Lab) {
+pub(super) fn enable_ufw(lab: &Lab, director: &str) {
     let text = section(INSTALL_GUIDE, "### Firewalls").expect("the guide has this section");
     let sources = "192.168.3.101 192.168.3.102 192.168.3.3 192.168.9.0/24";
     let commands = fenced_blocks(text, Some("sh"))[0].trim_end().replace(sources, "192.168.3.0/24");
-    let copy = lab.directory(LVS_1.0).join("ufw").display().to_string();
+    let copy = lab.directory(director).join("ufw").display().to_string();
     lab.run_on(
-        LVS_1.0,
+        director,
         &format!(
             "cp -a /etc/ufw {copy}
              cp {TESTS_DIRECTORY}/../deploy/firewall/lvsmesh {copy}/applications.d
@@ -125,7 +125,7 @@ fn notrack_ends_connections_behind_ufw_and_firewalld_and_opens_no_port() {
     for port in [80, 81] {
         serve_tcp(lab.node(RS_1.0), port);
     }
-    enable_ufw(&lab);
+    enable_ufw(&lab, LVS_1.0);
     let options =
         Options { dedicated_directors: true, without_witness: true, ..Options::default() };
     let fleet = Fleet::start_on(lab, &options);

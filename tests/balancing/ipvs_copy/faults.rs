@@ -10,7 +10,7 @@ use lvsmesh_tests::cluster::RS_2;
 use lvsmesh_tests::document::{CLIENT, LVS_1, RS_1, VIP};
 use lvsmesh_tests::eventually;
 
-use super::site::{A, ACK, B, RST, SYN, Shape, Site, TIMEOUT, UDP_PORT, WLC_PORT};
+use lvsmesh_tests::copy_site::{A, ACK, B, RST, SYN, Shape, Site, TIMEOUT, UDP_PORT, WLC_PORT};
 
 fn wait_for_entries(site: &Site, director: &str, clients: std::ops::Range<u32>) {
     let expected = BTreeSet::from_iter(clients);

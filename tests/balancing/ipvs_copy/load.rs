@@ -1,60 +1,59 @@
-//! The copy of a large table that changes while it is read.
+//! The copy under a flood, over a slow link, and of a large table that changes while it is read.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use lvsmesh_tests::document::VIP;
-use lvsmesh_tests::timing::log_line;
-
-use super::site::{A, ACK, B, RST, SYN, Shape, Site, WLC_PORT};
-
-const IDLE: u32 = 100_000;
-/// So many connections are opened and reset ten times a second. Their entries expire 10 s later.
-const SHORT_PER_TICK: u32 = 100;
-const TICK: Duration = Duration::from_millis(100);
-const MAX_TICKS: u32 = 3000;
+use lvsmesh_tests::copy_site::{A, ACK, B, SYN, Shape, Site, TIMEOUT, WLC_PORT};
+use lvsmesh_tests::document::{LVS_1, RS_1, VIP};
+use lvsmesh_tests::eventually;
 
 #[test]
 fn rebooted_standby_gets_100000_idle_connections_while_others_expire() {
+    Site::start(Shape::default()).measure_first_copy(100_000);
+}
+
+fn wait_until_standby_has_the_holders_clients(site: &Site, holder: &str, standby: &str) -> usize {
+    site.wait_for_copy(standby, "complete");
+    let expected = site.servers_of_clients(holder);
+    eventually("the standby has the holder's connections", TIMEOUT, || {
+        std::thread::sleep(Duration::from_secs(1));
+        (site.servers_of_clients(standby) == expected).then_some(expected.len())
+    })
+}
+
+#[test]
+fn flood_of_new_connections_disturbs_no_lease_and_no_command() {
+    const FLOOD: u32 = 15_000;
     let mut site = Site::start(Shape::default());
-    let service = (VIP, WLC_PORT);
-    site.fleet.agent_mut(B).stop_with(nix::sys::signal::Signal::SIGTERM);
-    for first in (0..IDLE).step_by(500) {
-        site.send_segments(service, first..first + 500, &[SYN, ACK]);
-        sleep(TICK / 5);
-    }
-
-    let epoch_before = site.fleet.ctl.status().map(|it| it.vips[0].epoch);
-    site.fleet.lab.run_on(
-        B,
-        "nft 'table ip t { chain c { type filter hook input priority 0; tcp dport 7400 drop; }; }'",
-    );
-    site.fleet.agent_mut(B).start();
-
-    let is_done = AtomicBool::new(false);
+    site.connect();
+    let tenure = |site: &Site| site.fleet.ctl.status().map(|it| it.vips[0].epoch);
+    let tenure_before = tenure(&site);
     std::thread::scope(|scope| {
-        scope.spawn(|| {
-            let started_at = Instant::now();
-            for tick in (0..MAX_TICKS).take_while(|_| !is_done.load(Ordering::Relaxed)) {
-                let first = IDLE + tick * SHORT_PER_TICK;
-                site.send_segments(service, first..first + SHORT_PER_TICK, &[SYN, ACK, RST]);
-                sleep((TICK * (tick + 1)).saturating_sub(started_at.elapsed()));
-            }
-        });
-        sleep(Duration::from_secs(12));
-        site.fleet.lab.run_on(B, "nft delete table ip t");
-        let started_at = Instant::now();
-        site.wait_for_copy(B, "complete");
-        log_line(&format!("the first copy took {:?}", started_at.elapsed()));
-        is_done.store(true, Ordering::Relaxed);
+        let flood = scope.spawn(|| site.send_segments((VIP, WLC_PORT), 0..FLOOD, &[SYN, ACK]));
+        site.lvsctl(&format!("drain {} --service hashed", RS_1.0));
+        assert!(!flood.is_finished(), "the command has waited for the flood");
     });
-    // The listing would skip rows while the others expire.
-    sleep(Duration::from_secs(15));
-    assert_eq!(site.established_clients(B).range(..IDLE).count(), IDLE as usize);
-    assert_eq!(
-        site.fleet.ctl.status().map(|it| it.vips[0].epoch),
-        epoch_before,
-        "{A} has lost its lease"
+    assert_eq!(tenure(&site), tenure_before);
+    assert!(wait_until_standby_has_the_holders_clients(&site, A, B) > FLOOD as usize / 2);
+    site.move_to(B);
+    site.assert_all_clients_keep_their_servers("a flood");
+}
+
+#[test]
+fn standby_behind_a_slow_link_is_not_complete_and_catches_up() {
+    let mut site = Site::start(Shape::default());
+    let rule = format!(
+        "ip saddr {} tcp dport 7400 meta length > 1000 limit rate over 1/second drop",
+        LVS_1.1
     );
+    let chain = format!("chain c {{ type filter hook input priority 0; {rule}; }}");
+    site.fleet.lab.run_on(B, &format!("nft 'table ip slow {{ {chain}; }}'"));
+    site.open_connections(0..4000);
+    site.connect();
+    site.wait_for_copy(B, "incomplete");
+    assert!(site.established_clients(B).len() < 4000, "the link is not slow");
+
+    site.fleet.lab.run_on(B, "nft delete table ip slow");
+    assert_eq!(wait_until_standby_has_the_holders_clients(&site, A, B), 4000);
+    site.move_to(B);
+    site.assert_all_clients_keep_their_servers("the link has recovered");
 }

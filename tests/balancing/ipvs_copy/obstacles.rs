@@ -4,7 +4,7 @@ use lvsmesh_tests::document::RS_1;
 use lvsmesh_tests::lab::ipv6_address;
 use nix::sys::signal::Signal;
 
-use super::site::{A, B, Shape, Site};
+use lvsmesh_tests::copy_site::{A, B, Shape, Site};
 
 #[test]
 fn copy_makes_way_for_what_it_cannot_run_beside_and_returns() {

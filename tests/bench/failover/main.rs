@@ -6,6 +6,7 @@
 //! target/debug/failover                    # needs root, keepalived and nftables; ten rounds, about 20 minutes
 //! target/debug/failover --rounds 3 paused  # only the cases whose EVENT/PROFILE contains this text
 //! target/debug/failover --pair --hogs 2    # two directors with `no_quorum: auto`, and no witness
+//! target/debug/failover --five             # five directors
 //! target/debug/failover --attach address --no-gate    # the VIP on the holder's interface, which loses datagrams
 //! target/debug/failover --sets             # one VIP of an active/active pair: a dead host and a planned move
 //! target/debug/failover --hogs 10          # also ten minutes with 24 busy processes; with --rounds 0, only that
@@ -33,7 +34,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use lvsmesh_core::model::Attach;
-use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
+use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, LVS_3, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options as FleetOptions, RECORD_NOTIFY_CALLS};
 use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::probe::Echo;
@@ -46,6 +47,16 @@ use stress::{Stress, run_stress_test};
 
 const KEEPALIVED_1: (&str, Ipv4Addr) = ("old-1", Ipv4Addr::new(192, 168, 3, 104));
 const KEEPALIVED_2: (&str, Ipv4Addr) = ("old-2", Ipv4Addr::new(192, 168, 3, 105));
+const LVS_4: (&str, Ipv4Addr) = ("lvs-4", Ipv4Addr::new(192, 168, 3, 106));
+const LVS_5: (&str, Ipv4Addr) = ("lvs-5", Ipv4Addr::new(192, 168, 3, 107));
+const DIRECTOR: &[&str] = &["director"];
+const FIVE_DIRECTORS: [(&str, &[&str]); 5] = [
+    (LVS_1.0, DIRECTOR),
+    (LVS_2.0, DIRECTOR),
+    (LVS_3.0, DIRECTOR),
+    (LVS_4.0, DIRECTOR),
+    (LVS_5.0, DIRECTOR),
+];
 const KEEPALIVED_VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 200);
 
 /// The fastest timing, as promise/lease/heartbeat in ms. The lease is the longest that this promise allows, and the
@@ -82,6 +93,9 @@ struct Options {
     /// Two directors with `no_quorum: auto`, beside keepalived at its defaults.
     #[arg(long)]
     pair: bool,
+    /// Five directors, which all vote.
+    #[arg(long, conflicts_with_all = ["pair", "sets"])]
+    five: bool,
     /// How the VIP is attached.
     #[arg(long, default_value = "responder", value_parser = parse_attach)]
     #[arg(conflicts_with_all = ["sets", "hogs", "quick_hogs", "quick_stalls"])]
@@ -102,6 +116,11 @@ fn parse_attach(word: &str) -> Result<Attach, &'static str> {
 }
 
 impl Options {
+    fn fleet_options(&self, profile: &str) -> FleetOptions {
+        let options = fleet_options(profile, self.realtime, self.pair);
+        FleetOptions { voters: if self.five { &FIVE_DIRECTORS } else { options.voters }, ..options }
+    }
+
     fn selects(&self, event: Event, profile: &str) -> bool {
         let name = format!("{event:?}/{profile}").to_lowercase();
         self.filters.is_empty()
@@ -188,12 +207,8 @@ const PAIR_PHASES: &[Phase] = &[
 
 fn build_lab() -> Lab {
     // Double answers are counted and printed.
-    Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, KEEPALIVED_1, KEEPALIVED_2]).allow_double_answers(&[
-        LVS_1.0,
-        LVS_2.0,
-        KEEPALIVED_1.0,
-        KEEPALIVED_2.0,
-    ])
+    let machines = [LVS_1, LVS_2, RS_1, CLIENT, KEEPALIVED_1, KEEPALIVED_2, LVS_3, LVS_4, LVS_5];
+    Lab::new(&machines).allow_double_answers(&[LVS_1.0, LVS_2.0, KEEPALIVED_1.0, KEEPALIVED_2.0])
 }
 
 /// Measures the downtime of one event. `trigger` causes it after `delay`; `has_recovered` detects the takeover.
@@ -417,7 +432,6 @@ fn wait_for_holder(fleet: &Fleet) -> String {
 fn inject_fleet_event(fleet: &mut Fleet, event: Event, delay: Duration) -> Measurement {
     let holder = wait_for_holder(fleet);
     let standby = if holder == LVS_1.0 { LVS_2.0 } else { LVS_1.0 };
-    let successor = event.must_move_the_vip().then_some(standby);
     let count_calls =
         |fleet: &Fleet| fleet.notify_calls(LVS_1.0).len() + fleet.notify_calls(LVS_2.0).len();
     let mut calls_before = 0;
@@ -451,7 +465,9 @@ fn inject_fleet_event(fleet: &mut Fleet, event: Event, delay: Duration) -> Measu
             }
         },
         |watcher, event_mark| {
-            watcher.answered_by(event_mark).is_some_and(|by| successor.is_none_or(|it| by == it))
+            watcher
+                .answered_by(event_mark)
+                .is_some_and(|by| !event.must_move_the_vip() || by != holder)
         },
     );
     match event {
@@ -500,7 +516,7 @@ fn run_phase(
         let fleet_options = FleetOptions {
             release_directory: directory.clone(),
             extra_config: if has_pauses { RECORD_NOTIFY_CALLS.to_owned() } else { String::new() },
-            ..fleet_options(profile, options.realtime, options.pair)
+            ..options.fleet_options(profile)
         };
         let fleet = start_fleet(&fleet_options, options.attach);
         echoes
@@ -566,7 +582,7 @@ fn main() -> ExitCode {
             scheduling,
             "default",
             "1",
-            options.pair,
+            &options,
         ));
     }
     let fastest_timing_runs = [
@@ -579,7 +595,7 @@ fn main() -> ExitCode {
             scheduling,
             FASTEST_TIMING,
             FASTEST_ADVERT_INTERVAL,
-            options.pair,
+            &options,
         ));
     }
 

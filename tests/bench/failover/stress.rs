@@ -11,9 +11,7 @@ use lvsmesh_tests::watcher::Watcher;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-use crate::{
-    KeepalivedPair, Scheduling, fleet_options, format_timing, start_fleet, wait_for_holder,
-};
+use crate::{KeepalivedPair, Scheduling, format_timing, start_fleet, wait_for_holder};
 
 const CPU_HOG_COUNT: usize = 24;
 
@@ -149,13 +147,10 @@ pub(crate) fn run_stress_test(
     scheduling: Scheduling,
     profile: &str,
     interval: &'static str,
-    without_witness: bool,
+    options: &super::Options,
 ) -> StressResult {
     let original_affinity = matches!(stress, Stress::Stalls(_)).then(pin_to_first_cpu);
-    let fleet = start_fleet(
-        &fleet_options(profile, scheduling == Scheduling::RealTime, without_witness),
-        Attach::Responder,
-    );
+    let fleet = start_fleet(&options.fleet_options(profile), Attach::Responder);
     let pair = KeepalivedPair::start(&fleet.lab, interval, scheduling);
     if let Some(original_affinity) = original_affinity {
         sched_setaffinity(Pid::from_raw(0), &original_affinity).expect("it had them before");
@@ -172,7 +167,7 @@ pub(crate) fn run_stress_test(
     let standby = if wait_for_holder(&fleet) == LVS_1.0 { LVS_2.0 } else { LVS_1.0 };
     let counts = || {
         let lapses = count_in_logs("the lease expired and was renewed");
-        if !without_witness {
+        if !options.pair {
             return [count_in_logs(": holding epoch="), lapses, count_master_transitions()];
         }
         // The holder of a pair keeps the VIP when its lease expires, so only the other director's claims are changes.

@@ -3,41 +3,44 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use socket2::{Domain, Socket, Type};
 
-use super::traffic::{PORT, ask_from_port};
-use super::{Pool, RS_3, Site, create_lab, usual_pool};
-use crate::cluster::RS_2;
+use super::protocol::{PERSISTENT_PORT, PORT, ask_from_port};
+use super::{GATEWAY, Layout, Pool, RS_3, Setup, Site, create_lab, other};
+use crate::cluster::{DIRECTORS, RS_2};
 use crate::document::{CLIENT, FLEET, RS_1, VIP};
 use crate::fleet::Options;
 use crate::{Fleet, Lab, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The port of a second service, on which nothing listens.
+/// The port of a further service, on which nothing listens.
 const UNUSED_PORT: u16 = 81;
 
 #[derive(Debug)]
 pub struct FleetSite {
     pub fleet: Fleet,
-    has_nat: bool,
+    setup: Setup,
     pool: Pool,
 }
 
 impl FleetSite {
-    /// With `has_nat`, the services use NAT and the directors synchronize their connections.
+    /// Starts the programs in `release_directory`, or this build.
     #[must_use]
-    pub fn start(has_nat: bool) -> Self {
-        let options = Options { extra_real_servers: &[RS_2.0, RS_3.0], ..Options::default() };
-        let fleet = Fleet::start_on(create_lab(), &options);
-        let mut site = Self { fleet, has_nat, pool: Pool::new() };
+    pub fn start(setup: Setup, release_directory: Option<PathBuf>) -> Self {
+        let extra_real_servers = &[RS_2.0, RS_3.0];
+        let options = Options { extra_real_servers, release_directory, ..Options::default() };
+        let mut fleet = Fleet::start_on(create_lab(), &options);
+        fleet.ctl.release_directory = options.release_directory;
+        let mut site = Self { fleet, setup, pool: Pool::new() };
         // The holder then lists the real servers in another order than a director that adds all at once.
-        site.set_pool(usual_pool().into_iter().filter(|it| it.0 != RS_1.0).collect());
-        site.set_pool(usual_pool());
+        site.set_pool(setup.usual_pool().into_iter().filter(|it| it.0 != RS_1.0).collect());
+        site.set_pool(setup.usual_pool());
         site
     }
 
@@ -46,27 +49,35 @@ impl FleetSite {
             format!("{{ address: {}, weight: {weight} }}", self.fleet.lab.node(name).address)
         };
         let servers = Vec::from_iter(self.pool.iter().map(server)).join(", ");
-        let (sync, gateway, nat) = match self.has_nat {
-            true => (
-                ", ipvs: { sync: { interface: eth0 } }",
-                ", { name: inside, addresses: [192.168.3.200], interface: eth0, vrrp: { vrid: 52 } }",
-                ", forwarding: nat, gateway: inside",
-            ),
-            false => ("", "", ""),
-        };
+        let sync = if self.setup.has_sync { ", ipvs: { sync: { interface: eth0 } }" } else { "" };
+        let (mut gateway, mut common, mut web) =
+            (String::new(), "vip: web, pool: web".to_owned(), "");
+        match self.setup.layout {
+            Layout::Persistent => web = ", scheduler: wlc, persistence: 50s",
+            Layout::Direct => {}
+            Layout::Nat => {
+                gateway = format!(
+                    ", {{ name: inside, addresses: [{GATEWAY}], interface: eth0, vrrp: {{ vrid: 52 }} }}"
+                );
+                common += ", forwarding: nat, gateway: inside";
+            }
+        }
         format!(
             "fleet: {{ name: {FLEET}{sync} }}
 vips: [{{ name: web, addresses: [{VIP}], interface: eth0, vrrp: {{ vrid: 51 }} }}{gateway}]
 pools: [{{ name: web, check: {{ kind: tcp, port: {PORT} }}, real_servers: [{servers}] }}]
 services:
-  - {{ name: web, vip: web, port: {PORT}, pool: web{nat} }}
-  - {{ name: unused, vip: web, port: {UNUSED_PORT}, pool: web{nat} }}
+  - {{ name: web, port: {PORT}, {common}{web} }}
+  - {{ name: unused, port: {UNUSED_PORT}, {common}{web} }}
+  - {{ name: flows, port: {PORT}, protocol: udp, {common} }}
+  - {{ name: sticky, port: {PERSISTENT_PORT}, persistence: 600s, {common} }}
 "
         )
     }
 
-    fn holder(&self) -> Option<String> {
-        Some(self.fleet.ctl.status()?.vips.first()?.holder.clone()).filter(|it| !it.is_empty())
+    fn current_holder(&self) -> Option<&'static str> {
+        let status = self.fleet.ctl.status()?;
+        DIRECTORS.into_iter().find(|name| status.vips.iter().all(|it| it.holder == *name))
     }
 
     /// Connects once from each port, which is free again afterwards. Returns the last octet of each real server.
@@ -92,7 +103,7 @@ services:
             .namespace
             .run_inside(|| (10_000..10_000 + count).try_for_each(send_syn));
         sent.expect("the ports are free");
-        let holder = self.fleet.lab.node(&self.holder().expect("a director holds"));
+        let holder = self.fleet.lab.node(self.holder());
         let arguments = ["-Ln", "--stats", "--exact", "-t", &format!("{VIP}:{UNUSED_PORT}")];
         let counts: Vec<u32> = eventually("IPVS has counted the connections", TIMEOUT, || {
             let output =
@@ -124,8 +135,18 @@ impl Site for FleetSite {
         &self.fleet.lab
     }
 
-    fn wait_for_successor(&self, former: &str) {
-        eventually("another director holds", TIMEOUT, || self.holder().filter(|it| it != former));
+    fn setup(&self) -> Setup {
+        self.setup
+    }
+
+    fn holder(&self) -> &'static str {
+        eventually("a director holds", TIMEOUT, || self.current_holder())
+    }
+
+    fn wait_for_successor(&mut self, former: &str) {
+        eventually("the other director holds", TIMEOUT, || {
+            (self.current_holder()? == other(former)).then_some(())
+        });
     }
 
     fn wait_until_ready(&self) {
@@ -134,7 +155,8 @@ impl Site for FleetSite {
         });
         self.fleet.wait_until_converged();
         eventually("the holder can be stopped", TIMEOUT, || {
-            (self.fleet.ctl.run(&["node", "can-stop", &self.holder()?]).code == 0).then_some(())
+            (self.fleet.ctl.run(&["node", "can-stop", self.current_holder()?]).code == 0)
+                .then_some(())
         });
     }
 
@@ -167,6 +189,7 @@ impl Site for FleetSite {
                 if is_drained { &["drain", name] } else { &["undrain", name, "--wait"] };
             let _done =
                 self.fleet.ctl.run(&[&["--timeout", "60s"], arguments].concat()).expect_success();
+            self.fleet.wait_until_converged();
         }
     }
 }

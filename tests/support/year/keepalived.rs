@@ -6,15 +6,20 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 
-use super::traffic::PORT;
-use super::{Pool, REAL_SERVERS, SETTLING_TIME, Site, create_lab, other, usual_pool};
+use super::protocol::{CLIENT_NETWORK, PERSISTENT_PORT, PORT};
+use super::{GATEWAY, Layout, Pool, REAL_SERVERS, SETTLING_TIME, Setup, Site, create_lab, other};
 use crate::cluster::DIRECTORS;
 use crate::document::{LVS_1, VIP};
 use crate::peers::Keepalived;
 use crate::{Lab, eventually, link};
 
+/// The firewall mark, the protocol and the port of each virtual server.
+const SERVICES: [(u8, &str, u16); 3] =
+    [(1, "tcp", PORT), (2, "udp", PORT), (3, "tcp", PERSISTENT_PORT)];
+
 #[derive(Debug)]
 pub struct KeepalivedSite {
+    setup: Setup,
     daemons: BTreeMap<&'static str, Keepalived>,
     preferred: &'static str,
     pool: Pool,
@@ -24,26 +29,30 @@ pub struct KeepalivedSite {
 
 impl KeepalivedSite {
     #[must_use]
-    pub fn start() -> Self {
+    pub fn start(setup: Setup) -> Self {
         let lab = create_lab();
-        for (name, _) in REAL_SERVERS {
-            let suppress_arp =
-                "cd /proc/sys/net/ipv4/conf/all; echo 1 >arp_ignore; echo 2 >arp_announce";
-            lab.run_on(name, &format!("{suppress_arp}; ip address add {VIP}/32 dev lo"));
+        if setup.layout == Layout::Nat {
+            set_up_nat(&lab);
+        } else {
+            set_up_direct_routing(&lab);
         }
         // The usual remedy for a director that is also a real server: IPVS ignores what the other director forwards.
         for name in DIRECTORS {
             let mac = lab.node(other(name)).mac.map(|byte| format!("{byte:02x}")).join(":");
-            let rule =
-                format!("ip daddr {VIP} tcp dport {PORT} ether saddr != {mac} meta mark set 1");
-            let chain =
-                format!("chain marks {{ type filter hook prerouting priority 0; {rule}; }}");
+            let rules = SERVICES.map(|(mark, protocol, port)| {
+                format!("ip daddr {VIP} {protocol} dport {port} ether saddr != {mac} meta mark set {mark};")
+            });
+            let chain = format!(
+                "chain marks {{ type filter hook prerouting priority 0; {} }}",
+                rules.concat()
+            );
             lab.run_on(name, &format!("echo 'table ip site {{ {chain}; }}' | nft -f -"));
         }
         let mut site = Self {
+            setup,
             daemons: BTreeMap::new(),
             preferred: LVS_1.0,
-            pool: usual_pool(),
+            pool: setup.usual_pool(),
             drained: BTreeSet::new(),
             lab,
         };
@@ -55,17 +64,35 @@ impl KeepalivedSite {
 
     fn config(&self, name: &str) -> String {
         let priority = if name == self.preferred { 200 } else { 100 };
-        let server = |(name, weight): (&&str, &u32)| {
-            let weight = if self.drained.contains(name) { 0 } else { *weight };
-            let address = self.lab.node(name).address;
-            format!("real_server {address} {PORT} {{\nweight {weight}\nTCP_CHECK {{\n}}\n}}\n")
+        let (method, gateway) = match self.setup.layout {
+            Layout::Persistent | Layout::Direct => ("DR", String::new()),
+            Layout::Nat => ("NAT", GATEWAY.to_string()),
         };
-        let servers: String = self.pool.iter().map(server).collect();
-        format!(
-            "vrrp_instance web {{\ninterface eth0\nvirtual_router_id 51\npriority {priority}\n\
-             virtual_ipaddress {{\n{VIP}\n}}\n}}\n\
-             virtual_server fwmark 1 {{\ndelay_loop 5\nlb_algo wlc\nlb_kind DR\nprotocol TCP\n{servers}}}\n"
-        )
+        let sync = if self.setup.has_sync { "lvs_sync_daemon eth0 inst web" } else { "" };
+        let mut config = format!(
+            "global_defs {{\n{sync}\n}}\n\
+             vrrp_instance web {{\ninterface eth0\nvirtual_router_id 51\npriority {priority}\n\
+             virtual_ipaddress {{\n{VIP}\n{gateway}\n}}\n}}\n"
+        );
+        for (mark, protocol, port) in SERVICES {
+            let persistence = match (protocol, port, self.setup.layout) {
+                (_, PERSISTENT_PORT, _) => "persistence_timeout 600",
+                ("tcp", _, Layout::Persistent) => "persistence_timeout 50",
+                _ => "",
+            };
+            config += &format!(
+                "virtual_server fwmark {mark} {{\ndelay_loop 5\nlb_algo wlc\nlb_kind {method}\n{persistence}\n"
+            );
+            for (name, weight) in &self.pool {
+                let weight = if self.drained.contains(name) { 0 } else { *weight };
+                let address = self.lab.node(name).address;
+                config += &format!(
+                    "real_server {address} {port} {{\nweight {weight}\nTCP_CHECK {{\n}}\n}}\n"
+                );
+            }
+            config += "}\n";
+        }
+        config
     }
 
     fn reload(&self) {
@@ -82,13 +109,41 @@ impl KeepalivedSite {
     }
 }
 
+fn set_up_direct_routing(lab: &Lab) {
+    for (name, _) in REAL_SERVERS {
+        let suppress_arp =
+            "cd /proc/sys/net/ipv4/conf/all; echo 1 >arp_ignore; echo 2 >arp_announce";
+        lab.run_on(name, &format!("{suppress_arp}; ip address add {VIP}/32 dev lo"));
+    }
+}
+
+fn set_up_nat(lab: &Lab) {
+    for name in DIRECTORS {
+        let no_redirects = "for it in conf/*/send_redirects; do echo 0 >$it; done";
+        lab.run_on(name, &format!("cd /proc/sys/net/ipv4; echo 1 >ip_forward; {no_redirects}"));
+    }
+    for (name, _) in REAL_SERVERS.iter().filter(|it| !DIRECTORS.contains(&it.0)) {
+        lab.run_on(name, &format!("ip route replace {CLIENT_NETWORK}/16 via {GATEWAY}"));
+    }
+}
+
 impl Site for KeepalivedSite {
     fn lab(&self) -> &Lab {
         &self.lab
     }
 
-    fn wait_for_successor(&self, former: &str) {
-        self.wait_for_holder(other(former));
+    fn setup(&self) -> Setup {
+        self.setup
+    }
+
+    fn holder(&self) -> &'static str {
+        self.preferred
+    }
+
+    fn wait_for_successor(&mut self, former: &str) {
+        // The former holder starts again with a priority that does not preempt.
+        self.preferred = other(former);
+        self.wait_for_holder(self.preferred);
     }
 
     fn wait_until_ready(&self) {

@@ -3,13 +3,18 @@
 //! ```text
 //! target/debug/forwarding floating-ip
 //! LVSMESH_SLOW=1 tests/vm/boot --virtual-time --limit 1800 target/debug/forwarding dr nat source-nat
+//! LVSMESH_SLOW=1 tests/vm/boot --virtual-time --limit 1800 target/debug/forwarding --copy --rounds 5 dr
 //! ```
 //!
 //! One thread is client and server. Packets cross veth pairs inside its system calls, so its CPU time covers the whole
 //! path. Short batches alternate between a fleet and two keepalived directors, whose ratio shows the error.
 
+mod copy_cost;
+
+use std::cell::Cell;
 use std::io::{self, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::ops::Range;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
@@ -22,6 +27,8 @@ use nix::sched::{CloneFlags, setns};
 use nix::time::{ClockId, clock_gettime};
 
 const PORT: u16 = 80;
+/// Queries come from the ports between these, in turn.
+const QUERY_PORTS: Range<u16> = 1024..32_000;
 const BATCH_LEN: usize = 20;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -30,6 +37,9 @@ struct Options {
     /// The number of batches for each figure.
     #[arg(long, default_value_t = 51)]
     rounds: usize,
+    /// Compare the holder's work with and without the copy of the connections instead.
+    #[arg(long)]
+    copy: bool,
     #[arg(required = true)]
     paths: Vec<Path>,
 }
@@ -47,6 +57,8 @@ enum Path {
 enum Workload {
     Datagram,
     Connection,
+    /// One datagram and its reply, from a new port.
+    Query,
     Bulk,
 }
 
@@ -91,7 +103,7 @@ fn create_lab(path: Path) -> Lab {
     lab
 }
 
-fn start_fleet(path: Path) -> Fleet {
+fn start_fleet(path: Path, extra_fleet_keys: &str) -> Fleet {
     let options = FleetOptions {
         timing_profile: "wan".to_owned(),
         dedicated_directors: true,
@@ -102,6 +114,7 @@ fn start_fleet(path: Path) -> Fleet {
     let mut document = Document {
         addresses: format!("{VIP}, '{}'", ipv6_address(VIP)),
         vrrp_version: 3,
+        extra_fleet_keys: extra_fleet_keys.to_owned(),
         ..Document::vip_only()
     };
     if path != Path::FloatingIp {
@@ -155,6 +168,7 @@ struct Endpoints<'a> {
     udp_client: UdpSocket,
     tcp_server: TcpStream,
     tcp_client: TcpStream,
+    next_query_port: Cell<u16>,
 }
 
 fn enter(lab: &Lab, name: &str) -> io::Result<()> {
@@ -177,16 +191,32 @@ impl<'a> Endpoints<'a> {
         udp_client.connect(service)?;
         udp_client.set_read_timeout(Some(TIMEOUT))?;
         udp_server.set_read_timeout(Some(TIMEOUT))?;
-        Ok(Self { lab, service, listener, udp_server, udp_client, tcp_server, tcp_client })
+        let next_query_port = Cell::new(QUERY_PORTS.start);
+        Ok(Self {
+            lab,
+            service,
+            listener,
+            udp_server,
+            udp_client,
+            tcp_server,
+            tcp_client,
+            next_query_port,
+        })
     }
 
     fn exchange(&self, workload: Workload, buffer: &mut [u8]) -> io::Result<()> {
         match workload {
-            Workload::Datagram => {
-                self.udp_client.send(&buffer[..64])?;
-                let (length, client) = self.udp_server.recv_from(buffer)?;
-                self.udp_server.send_to(&buffer[..length], client)?;
-                self.udp_client.recv(buffer).map(drop)
+            Workload::Datagram => self.exchange_datagrams(&self.udp_client, buffer),
+            Workload::Query => {
+                let port = self.next_query_port.get();
+                self.next_query_port.set(if QUERY_PORTS.contains(&(port + 1)) {
+                    port + 1
+                } else {
+                    QUERY_PORTS.start
+                });
+                let client = UdpSocket::bind((self.udp_client.local_addr()?.ip(), port))?;
+                client.connect(self.service)?;
+                self.exchange_datagrams(&client, buffer)
             }
             Workload::Connection => {
                 let _client = TcpStream::connect(self.service)?;
@@ -199,14 +229,21 @@ impl<'a> Endpoints<'a> {
         }
     }
 
-    /// Returns the CPU seconds of one batch.
-    fn measure(&self, workload: Workload) -> io::Result<f64> {
+    fn exchange_datagrams(&self, client: &UdpSocket, buffer: &mut [u8]) -> io::Result<()> {
+        client.send(&buffer[..64])?;
+        let (length, address) = self.udp_server.recv_from(buffer)?;
+        self.udp_server.send_to(&buffer[..length], address)?;
+        client.recv(buffer).map(drop)
+    }
+
+    /// Returns the CPU seconds of a batch of `count` exchanges.
+    fn measure(&self, workload: Workload, count: usize) -> io::Result<f64> {
         enter(self.lab, CLIENT.0)?;
         let mut buffer = [0; 16 << 10];
         // Warm up the caches.
         (0..BATCH_LEN / 4).try_for_each(|_| self.exchange(workload, &mut buffer))?;
         let started_at = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)?;
-        (0..BATCH_LEN).try_for_each(|_| self.exchange(workload, &mut buffer))?;
+        (0..count).try_for_each(|_| self.exchange(workload, &mut buffer))?;
         Ok(Duration::from(clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)? - started_at)
             .as_secs_f64())
     }
@@ -218,7 +255,7 @@ fn compare(sites: &[Endpoints<'_>; 3], workload: Workload, rounds: usize) -> io:
     for round in 0..rounds.max(1) {
         let mut times = [0.0; 3];
         for index in (round..round + 3).map(|it| it % 3) {
-            times[index] = sites[index].measure(workload)?;
+            times[index] = sites[index].measure(workload, BATCH_LEN)?;
         }
         ratios[0].push(times[1] / times[0]);
         ratios[1].push(times[2] / times[0]);
@@ -244,11 +281,14 @@ fn print_rows(labs: [&Lab; 3], path: Path, rounds: usize) -> io::Result<()> {
 
 fn main() -> io::Result<()> {
     let options = Options::parse();
+    if options.copy {
+        return copy_cost::print_table(&options.paths, options.rounds);
+    }
     println!("| path | family | workload | lvsmesh | second keepalived |\n|---|---|---|---|---|");
     for path in options.paths {
         let labs = [create_lab(path), create_lab(path)];
         let _keepalived = labs.each_ref().map(|lab| start_keepalived(lab, path));
-        let fleet = start_fleet(path);
+        let fleet = start_fleet(path, "");
         // In a thread of its own, because it changes its namespace.
         fleet
             .client()

@@ -1,55 +1,58 @@
 //! Two directors and up to three real servers, with a service of each kind, and clients that remember their servers.
 
+mod large_table;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::ops::Range;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::RS_2;
-use lvsmesh_tests::document::{CLIENT, FLEET, LVS_1, LVS_2, RS_1, VIP, VIP_V6};
-use lvsmesh_tests::fleet::Options;
-use lvsmesh_tests::lab::{Node, ipv6_address};
-use lvsmesh_tests::timing::log_line;
-use lvsmesh_tests::{Fleet, Lab, eventually};
+use crate::cluster::RS_2;
+use crate::document::{CLIENT, FLEET, LVS_1, LVS_2, RS_1, VIP, VIP_V6};
+use crate::fleet::Options;
+use crate::lab::{Node, ipv6_address};
+use crate::timing::log_line;
+use crate::{Fleet, Lab, eventually};
 use nix::sys::signal::Signal;
 use socket2::{Domain, Protocol, Socket, Type};
 
 /// The first holder.
-pub(super) const A: &str = LVS_1.0;
-pub(super) const B: &str = LVS_2.0;
-pub(super) const TIMEOUT: Duration = Duration::from_mins(1);
+pub const A: &str = LVS_1.0;
+pub const B: &str = LVS_2.0;
+pub const TIMEOUT: Duration = Duration::from_mins(1);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Has the default scheduler.
-pub(super) const HASHED_PORT: u16 = 80;
-pub(super) const WLC_PORT: u16 = 81;
+pub const HASHED_PORT: u16 = 80;
+pub const WLC_PORT: u16 = 81;
 const PERSISTENT_PORT: u16 = 82;
 /// Belongs to a persistent service with a firewall mark.
 const MARKED_PORT: u16 = 83;
 const TCP_PORTS: [u16; 4] = [HASHED_PORT, WLC_PORT, PERSISTENT_PORT, MARKED_PORT];
-pub(super) const UDP_PORT: u16 = 84;
+pub const UDP_PORT: u16 = 84;
 
 /// The number of client addresses that each call of [`Site::connect`] uses.
 const ADDRESSES_PER_CALL: u8 = 3;
 
-pub(super) const SYN: u8 = 0x02;
-pub(super) const RST: u8 = 0x04;
-pub(super) const ACK: u8 = 0x10;
+pub const SYN: u8 = 0x02;
+pub const RST: u8 = 0x04;
+pub const ACK: u8 = 0x10;
 /// The clients of [`Site::send_segments`] are numbered from here.
 const RAW_CLIENTS: Ipv4Addr = Ipv4Addr::new(100, 64, 0, 0);
 
 /// What differs between the sites. The texts are YAML, and start with a comma.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Shape {
-    pub(super) fleet_keys: &'static str,
-    pub(super) group_keys: &'static str,
-    pub(super) groups: &'static str,
-    pub(super) service_keys: &'static str,
+pub struct Shape {
+    pub fleet_keys: &'static str,
+    pub group_keys: &'static str,
+    pub groups: &'static str,
+    pub service_keys: &'static str,
     /// Whether `lvs-2` is also a real server.
-    pub(super) has_dual_role: bool,
-    pub(super) is_ipv6: bool,
+    pub has_dual_role: bool,
+    pub is_ipv6: bool,
 }
 
 impl Default for Shape {
@@ -79,7 +82,8 @@ impl Shape {
     }
 
     /// Returns the document. `pools` and `services` are further items.
-    pub(super) fn document(self, pools: &str, services: &str) -> String {
+    #[must_use]
+    pub fn document(self, pools: &str, services: &str) -> String {
         let Self { fleet_keys, group_keys, groups, service_keys, .. } = self;
         let servers = self
             .servers()
@@ -133,25 +137,38 @@ impl Client {
 }
 
 #[derive(Debug)]
-pub(super) struct Site {
+pub struct Site {
     /// Each with its source address, its service's port and its real server.
     clients: Vec<(Client, IpAddr, u16, u8)>,
     next_source: u8,
-    pub(super) shape: Shape,
-    pub(super) fleet: Fleet,
+    pub shape: Shape,
+    pub fleet: Fleet,
 }
 
 impl Site {
     /// Starts the fleet, and waits until `lvs-1` holds and `lvs-2` has its connections.
-    pub(super) fn start(shape: Shape) -> Self {
+    #[must_use]
+    pub fn start(shape: Shape) -> Self {
+        let site = Self::start_release(shape, None);
+        site.wait_for_copy(B, "complete");
+        site
+    }
+
+    /// Starts the agents in `release_directory`, or this build, and waits until `lvs-1` holds.
+    #[must_use]
+    pub fn start_release(shape: Shape, release_directory: Option<PathBuf>) -> Self {
         Lab::require_ipvs();
         let lab = Lab::dual_stack(&[LVS_1, LVS_2, RS_1, RS_2, CLIENT]);
         for (name, address) in shape.servers() {
             start_servers(lab.node(name), [shape.address(address), shape.vip()]);
         }
         let dedicated_directors = !shape.has_dual_role;
-        let options =
-            Options { dedicated_directors, extra_real_servers: &[RS_2.0], ..Options::default() };
+        let options = Options {
+            dedicated_directors,
+            extra_real_servers: &[RS_2.0],
+            release_directory,
+            ..Options::default()
+        };
         let site = Self {
             clients: Vec::new(),
             next_source: 20,
@@ -161,27 +178,26 @@ impl Site {
         site.apply(&shape.document("", ""));
         site.wait_until_ready();
         site.move_to(A);
-        site.wait_for_copy(B, "complete");
         site
     }
 
-    pub(super) fn apply(&self, document: &str) {
+    pub fn apply(&self, document: &str) {
         let _applied = self.fleet.ctl.apply(document, &["--timeout", "60s"]).expect_success();
         self.fleet.wait_until_converged();
     }
 
-    pub(super) fn lvsctl(&self, line: &str) -> String {
+    pub fn lvsctl(&self, line: &str) -> String {
         let arguments = Vec::from_iter(["--timeout", "60s"].into_iter().chain(line.split(' ')));
         self.fleet.ctl.run(&arguments).expect_success()
     }
 
-    pub(super) fn shell(&self, node: &str, script: &str) -> String {
+    pub fn shell(&self, node: &str, script: &str) -> String {
         let run = || Command::new("sh").args(["-c", script]).output();
         let output = self.fleet.lab.node(node).namespace.run_inside(run).expect("there is a shell");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    pub(super) fn wait_until_ready(&self) {
+    pub fn wait_until_ready(&self) {
         let servers = self.shape.servers().len();
         self.fleet.wait_for_status("every real server gets traffic", TIMEOUT, |status| {
             let is_ready =
@@ -191,14 +207,14 @@ impl Site {
         self.fleet.wait_until_converged();
     }
 
-    pub(super) fn wait_until_held_by(&self, director: &str) {
+    pub fn wait_until_held_by(&self, director: &str) {
         self.fleet.wait_for_status(&format!("{director} holds"), TIMEOUT, |status| {
             status.vips.iter().all(|it| it.holder == director)
         });
     }
 
     /// Waits until the status shows this `state` of the copy on `standby`. Returns the reason.
-    pub(super) fn wait_for_copy(&self, standby: &str, state: &str) -> String {
+    pub fn wait_for_copy(&self, standby: &str, state: &str) -> String {
         let status =
             self.fleet.wait_for_status(&format!("{standby} is {state}"), TIMEOUT, |status| {
                 status
@@ -209,14 +225,14 @@ impl Site {
         status.node(standby).and_then(|it| it.connections.clone()).unwrap_or_default().reason
     }
 
-    pub(super) fn wait_until_holder_can_stop(&self, holder: &str) {
+    pub fn wait_until_holder_can_stop(&self, holder: &str) {
         eventually("the holder can be stopped", TIMEOUT, || {
             (self.fleet.ctl.run(&["node", "can-stop", holder]).code == 0).then_some(())
         });
     }
 
     /// Returns the command's warnings.
-    pub(super) fn move_to(&self, director: &str) -> String {
+    pub fn move_to(&self, director: &str) -> String {
         log_line(&format!("moving to {director}"));
         let warnings = eventually("the VIP moves", TIMEOUT, || {
             let arguments = ["--timeout", "60s", "failover", "--vip", "web", "--to", director];
@@ -227,7 +243,7 @@ impl Site {
     }
 
     /// Restarts a standby's agent on a kernel without services and connections.
-    pub(super) fn reboot(&mut self, standby: &str) {
+    pub fn reboot(&mut self, standby: &str) {
         log_line(&format!("rebooting {standby}"));
         self.fleet.agent_mut(standby).stop_with(Signal::SIGTERM);
         assert_eq!(self.shell(standby, "ipvsadm -L --daemon; nft list tables | grep copy"), "");
@@ -243,7 +259,7 @@ impl Site {
     }
 
     /// Connects to every service from some new addresses.
-    pub(super) fn connect(&mut self) {
+    pub fn connect(&mut self) {
         let octets = self.next_source..self.next_source + ADDRESSES_PER_CALL;
         self.next_source = octets.end;
         for octet in octets {
@@ -266,14 +282,15 @@ impl Site {
         client.unwrap_or_else(|error| panic!("{source} to port {port}: {error}"))
     }
 
-    pub(super) fn tcp_client_count(&self) -> usize {
+    #[must_use]
+    pub fn tcp_client_count(&self) -> usize {
         self.clients.iter().filter(|it| matches!(it.0, Client::Tcp(_))).count()
     }
 
     /// Asks over every connection and flow, and over a new connection of each persistent client. The newest come first,
     /// so that a scheduler does not repeat its earlier choices by chance.
     #[track_caller]
-    pub(super) fn assert_all_clients_keep_their_servers(&mut self, after: &str) {
+    pub fn assert_all_clients_keep_their_servers(&mut self, after: &str) {
         log_line(&format!("asking the clients after {after}"));
         for index in (0..self.clients.len()).rev() {
             let (_, source, port, server) = self.clients[index];
@@ -290,12 +307,7 @@ impl Site {
 
     /// Sends a segment with each of these `flags` for each of the numbered `clients`. That is all that direct routing
     /// sees of a connection.
-    pub(super) fn send_segments(
-        &self,
-        (vip, port): (Ipv4Addr, u16),
-        clients: Range<u32>,
-        flags: &[u8],
-    ) {
+    pub fn send_segments(&self, (vip, port): (Ipv4Addr, u16), clients: Range<u32>, flags: &[u8]) {
         let open = || Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::from(libc::IPPROTO_RAW)));
         let socket = self.fleet.client().namespace.run_inside(open).expect("root may open it");
         for client in clients {
@@ -312,12 +324,14 @@ impl Site {
     }
 
     /// Returns the numbers of the clients of [`Self::send_segments`] that have an established entry on `director`.
-    pub(super) fn established_clients(&self, director: &str) -> BTreeSet<u32> {
+    #[must_use]
+    pub fn established_clients(&self, director: &str) -> BTreeSet<u32> {
         self.servers_of_clients(director).into_keys().collect()
     }
 
     /// Like [`Self::established_clients`], with the real server of each.
-    pub(super) fn servers_of_clients(&self, director: &str) -> BTreeMap<u32, Ipv4Addr> {
+    #[must_use]
+    pub fn servers_of_clients(&self, director: &str) -> BTreeMap<u32, Ipv4Addr> {
         let table =
             self.shell(director, "grep ESTABLISHED /proc/net/ip_vs_conn | cut -d ' ' -f 2,6");
         let parse = |line: &str| {
@@ -329,9 +343,14 @@ impl Site {
         table.lines().filter_map(parse).filter(|(client, _)| *client < 1 << 22).collect()
     }
 
+    /// Forgets the clients for whose port and real server's last octet `is_lost` holds.
+    pub fn forget_clients(&mut self, is_lost: impl Fn(u16, u8) -> bool) {
+        self.clients.retain(|(_, _, port, server)| !is_lost(*port, *server));
+    }
+
     /// Forgets the connections to the real server with this last octet, and returns the servers that its UDP flows have
     /// now.
-    pub(super) fn servers_of_flows_from(&mut self, server: u8) -> Vec<io::Result<u8>> {
+    pub fn servers_of_flows_from(&mut self, server: u8) -> Vec<io::Result<u8>> {
         let clients = self.clients.extract_if(.., |it| it.3 == server);
         clients.filter(|it| it.2 == UDP_PORT).map(|mut it| it.0.ask()).collect()
     }
