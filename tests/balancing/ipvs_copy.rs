@@ -78,6 +78,14 @@ fn standby_that_is_a_nat_real_server_serves_its_clients_and_announces_that_it_lo
     eventually("the status names the exception", Duration::from_secs(3), || {
         site.wait_for_copy(B, "complete").contains("the NAT connections to itself").then_some(())
     });
+    // The exception follows the pool, long before the next periodic copy.
+    for has_dual_role in [false, true] {
+        site.apply(&Shape { has_dual_role, ..nat() }.document("", ""));
+        eventually("the exception follows the pool", Duration::from_secs(3), || {
+            (site.wait_for_copy(B, "complete").is_empty() != has_dual_role).then_some(())
+        });
+    }
+    site.wait_until_ready();
     site.connect();
     sleep(KERNEL_DELAY);
     site.assert_all_clients_keep_their_servers("the standby has got their records");
