@@ -14,15 +14,15 @@ use super::{
 };
 use crate::raft::storage::LogStore;
 
-/// Maximum number of ticks in one sleep. Longer than a heartbeat interval, so that only the leader's messages wake a
-/// follower. Shorter than [`LEADER_SILENT_TICKS`], because a sleeping node cannot tell that it was paused itself.
+/// Maximum ticks in one sleep, unless the lease is steady. Longer than a heartbeat interval, so that only the leader's
+/// messages wake a follower. Shorter than [`LEADER_SILENT_TICKS`], because a sleeping node cannot notice its own pause.
 const MAX_SLEEP_TICKS: u64 = (HEARTBEAT_TICKS as u64 + LEADER_SILENT_TICKS) / 2;
 
 /// Interval of heartbeats while the lease is steady and no log is behind.
 pub(super) const SLOW_HEARTBEAT_TICKS: u64 = 50;
 
-/// Time after a follower's last message from which heartbeats request a response: every third one does. This much of
-/// [`PEER_ACTIVE_TICKS`] may already have passed when a follower stalls.
+/// Time after a follower's last message from which heartbeats request a response, as every third one of the usual rate
+/// does. This much of [`PEER_ACTIVE_TICKS`] may already have passed when a follower stalls.
 const REQUEST_RESPONSE_AFTER_TICKS: u64 = 5 * HEARTBEAT_TICKS as u64 / 2;
 
 /// Context of a heartbeat that needs no response. raft-rs copies it into the response, which the follower then drops.
