@@ -277,6 +277,7 @@ impl Agent {
             lease: lease.clone(),
             observer,
             node_report: report_rx,
+            routing_progress: watch::Sender::default(),
             clone_detector: CloneDetector::default(),
             joins: JoinTracker::default(),
             listening_sockets: Listeners::default(),

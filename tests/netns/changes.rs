@@ -13,6 +13,7 @@ mod parallel_edits;
 mod plans;
 mod removals;
 mod restart;
+mod rollout;
 mod safe_changes;
 mod schema;
 mod trying;

@@ -58,8 +58,6 @@ pub(super) struct Wiring<'a> {
     observer_senders: &'a ObserverSenders,
     metric_sources: Sources,
     routed_rounds: watch::Sender<Option<RoutedRound>>,
-    /// The claimed VIP groups whose routes are installed.
-    groups_with_routes: watch::Sender<BTreeSet<String>>,
 }
 
 impl<'a> Wiring<'a> {
@@ -170,14 +168,7 @@ impl<'a> Wiring<'a> {
             diagnostics,
             shutdown,
         };
-        Self {
-            handles,
-            local_node,
-            observer_senders,
-            metric_sources,
-            routed_rounds,
-            groups_with_routes: watch::Sender::default(),
-        }
+        Self { handles, local_node, observer_senders, metric_sources, routed_rounds }
     }
 
     fn fleet(&self) -> FleetHandle {
@@ -269,8 +260,11 @@ impl<'a> Wiring<'a> {
             let on_progress = move |groups: &BTreeSet<String>| {
                 lease.send_command(LeaseCommand::RoutesInstalled(groups.clone()));
             };
-            let task =
-                routing.run_with_progress(self.groups_with_routes.clone(), on_progress, stop());
+            let task = routing.run_with_progress(
+                self.local_node.routing_progress.clone(),
+                on_progress,
+                stop(),
+            );
             spawn.spawn_task("VIP routes", task);
             let routed = routed_vips::RoutedVips {
                 fleet: self.fleet(),
@@ -420,7 +414,7 @@ impl<'a> Wiring<'a> {
         }
 
         let hooks = hooks::Hooks {
-            groups_with_routes: self.groups_with_routes.clone(),
+            routing_progress: self.local_node.routing_progress.clone(),
             fleet: self.fleet(),
             config: self.local_node.current_config.clone(),
             script_results: self.observer_senders.notify_results.clone(),

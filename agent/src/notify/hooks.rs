@@ -7,7 +7,7 @@ mod fifo;
 mod groups;
 mod inputs;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use crate::config::{Config, NotifyScript};
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local::notify_results::NotifyResults;
 use crate::health::track::results::TrackedResults;
-use crate::reconcile::NodeReport;
+use crate::reconcile::{NodeReport, routing};
 use crate::scripts::Runner;
 use crate::scripts::program::{KillOnDrop, build_command};
 use fifo::Fifo;
@@ -45,8 +45,7 @@ pub(crate) struct Hooks {
     pub(crate) script_results: watch::Sender<NotifyResults>,
     pub(crate) node_report: watch::Receiver<NodeReport>,
     pub(crate) tracked_items: watch::Sender<TrackedResults>,
-    /// The claimed VIP groups whose routes are installed.
-    pub(crate) groups_with_routes: watch::Sender<BTreeSet<String>>,
+    pub(crate) routing_progress: watch::Sender<routing::Progress>,
 }
 
 /// A destination for notify calls, and the state changes that it receives in addition to those of VIP groups.

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -14,6 +15,7 @@ use lvsmesh_core::model::{AllowedDirectors, NodeId, Vip, VipRoute, VipRule};
 use lvsmesh_core::node_fault;
 use lvsmesh_core::node_fault::FaultKind;
 use lvsmesh_core::node_fault::NodeFault;
+use lvsmesh_core::state::State;
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::macvlan::{self, Device};
@@ -42,6 +44,21 @@ pub struct Faults {
     pub unclaimable: BTreeMap<String, NodeFault>,
     /// Routes and rules that the kernel rejected.
     pub warnings: Vec<NodeFault>,
+}
+
+/// The inputs of the last finished update of the routes, rules and devices.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    revision: u64,
+    /// The claimed VIP groups, whose routes and rules are installed or refused.
+    pub(crate) groups: BTreeSet<String>,
+}
+
+impl Progress {
+    /// Whether the kernel has been updated for the revision of `state`, and for the claims of `lease`.
+    pub(crate) fn covers(&self, state: &State, lease: &LeaseStatus) -> bool {
+        self.revision >= state.revision() && self.groups.iter().eq(lease.claimed_groups())
+    }
 }
 
 /// The inputs and outputs of the task that maintains VIP groups' routes, rules and devices.
@@ -73,11 +90,11 @@ struct Installed {
 
 impl Routing {
     /// Maintains the VIP groups' routes, rules and devices until `shutdown` is cancelled, and then removes them.
-    /// Publishes the names of the claimed VIP groups on `installed_groups` after each update of their routes, and
-    /// passes them to `on_progress` if they have changed.
+    /// Publishes its `progress` after each update, and passes the names of the claimed VIP groups to `on_progress` if
+    /// they have changed.
     pub(crate) async fn run_with_progress(
         mut self,
-        installed_groups: watch::Sender<BTreeSet<String>>,
+        progress: watch::Sender<Progress>,
         on_progress: impl Fn(&BTreeSet<String>),
         shutdown: CancellationToken,
     ) {
@@ -101,13 +118,17 @@ impl Routing {
             previously_attached = attached;
             let claimed: BTreeSet<String> =
                 self.lease_status.borrow().claimed_groups().cloned().collect();
-            let groups = self.desired_groups(&claimed);
+            let state = Arc::clone(&self.applied.borrow().state);
+            let groups = self.desired_groups(&state, &claimed);
             let has_groups_changed = groups != desired;
             let publish_progress = || {
-                let has_changed = installed_groups.send_if_modified(|current| {
-                    std::mem::replace(current, claimed.clone()) != claimed
+                let have_claims_changed = progress.borrow().groups != claimed;
+                // The receivers wait only for the groups.
+                progress.send_if_modified(|current| {
+                    *current = Progress { revision: state.revision(), groups: claimed.clone() };
+                    have_claims_changed
                 });
-                if has_changed || has_groups_changed {
+                if have_claims_changed || has_groups_changed {
                     on_progress(&claimed);
                 }
             };
@@ -140,13 +161,12 @@ impl Routing {
                 "cannot remove a route, rule or device of a VIP group"
             );
         }
-        installed_groups.send_replace(BTreeSet::new());
+        progress.send_replace(Progress::default());
     }
 
     /// Returns the VIP groups that need routes, rules or a device, each with whether it is claimed. Omits those
     /// that this node may not hold.
-    fn desired_groups(&self, claimed: &BTreeSet<String>) -> Vec<(Vip, bool)> {
-        let state = self.applied.borrow().state.clone();
+    fn desired_groups(&self, state: &State, claimed: &BTreeSet<String>) -> Vec<(Vip, bool)> {
         let (document, member) = (state.document(), state.member(self.own));
         let allowed = AllowedDirectors::new(document);
         let is_relevant = |vip: &Vip| {

@@ -19,7 +19,7 @@ use lvsmesh_core::failover::SetReport;
 use lvsmesh_core::failover::director_ranking::{Fitness, GroupFitness, Programs, drained};
 use lvsmesh_core::failover::is_drained;
 use lvsmesh_core::kernel_target::Interfaces;
-use lvsmesh_core::model::{ByGroup, SetName};
+use lvsmesh_core::model::{ByGroup, Role, SetName};
 use lvsmesh_core::node_fault;
 use lvsmesh_core::node_fault::{NodeFault, sentences};
 use lvsmesh_core::probes::HealthView;
@@ -64,7 +64,7 @@ use crate::node::listening_sockets::Listeners;
 use crate::pki::key_store::KeyStore;
 use crate::pki::lease_keyring::LeaseKeyring;
 use crate::raft::{RaftHandle, RaftStatus};
-use crate::reconcile::NodeReport;
+use crate::reconcile::{NodeReport, routing};
 use crate::tls::credentials::Credentials;
 
 /// Read access to every subsystem that contributes to this node's status.
@@ -85,6 +85,7 @@ pub(crate) struct LocalNode {
     pub(crate) served_state: ServedState,
     pub(crate) lease: LeaseHandle,
     pub(crate) node_report: watch::Receiver<NodeReport>,
+    pub(crate) routing_progress: watch::Sender<routing::Progress>,
     pub(crate) clone_detector: CloneDetector,
     pub(crate) joins: JoinTracker,
     pub(crate) listening_sockets: Listeners,
@@ -264,6 +265,12 @@ impl LocalNode {
         LocalChanges { has_served_alone, commands, moves, warning }
     }
 
+    /// Whether the VIP groups' routes, rules and devices are up to date. A separate task maintains them on directors.
+    fn has_updated_routes(&self, Snapshot { state, lease, .. }: &Snapshot) -> bool {
+        !self.startup_config.roles.contains(&Role::Director)
+            || self.routing_progress.borrow().covers(state, lease)
+    }
+
     /// Builds the part that the fleet's status shows for this node.
     fn node_status(&self, snapshot: &Snapshot) -> v1::NodeStatus {
         let Snapshot { state, report, config, tracked, .. } = snapshot;
@@ -274,7 +281,7 @@ impl LocalNode {
             unready: self.unready_reason(snapshot).map_or_default(|fault| fault.sentence),
             reachable: true,
             revision: state.revision(),
-            converged: report.converged_on(state),
+            converged: report.converged_on(state) && self.has_updated_routes(snapshot),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             foreign: report.foreign.iter().map(format_service_key).collect(),
             found: report.found.iter().cloned().map(super::found_services::to_proto).collect(),

@@ -19,7 +19,7 @@ use crate::fleet::sets::set_authority::SetAuthority;
 use crate::health::track::results::TrackedResults;
 use crate::lease::LeaseStatus;
 use crate::raft::Applied;
-use crate::reconcile::NodeReport;
+use crate::reconcile::{NodeReport, routing};
 
 /// Maximum time that a starting agent waits to become eligible to hold the VIPs.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,7 +35,7 @@ pub(super) struct MutedServices {
 pub(super) struct Inputs {
     pub(super) config: watch::Receiver<Arc<Config>>,
     pub(super) state: watch::Receiver<Applied>,
-    groups_with_routes: watch::Receiver<BTreeSet<String>>,
+    routing_progress: watch::Receiver<routing::Progress>,
     lease_status: watch::Receiver<LeaseStatus>,
     node_report: watch::Receiver<NodeReport>,
     tracked_items: watch::Receiver<TrackedResults>,
@@ -49,7 +49,7 @@ impl Inputs {
         Self {
             config: hooks.config.clone(),
             state: hooks.fleet.serving.subscribe(),
-            groups_with_routes: hooks.groups_with_routes.subscribe(),
+            routing_progress: hooks.routing_progress.subscribe(),
             lease_status: hooks.fleet.lease.status.clone(),
             node_report: hooks.node_report.clone(),
             tracked_items: hooks.tracked_items.subscribe(),
@@ -73,7 +73,7 @@ impl Inputs {
         tokio::select! {
             Ok(()) = self.config.changed() => {}
             Ok(()) = self.state.changed() => {}
-            Ok(()) = self.groups_with_routes.changed() => {}
+            Ok(()) = self.routing_progress.changed() => {}
             Ok(()) = self.lease_status.changed() => {}
             Ok(()) = self.node_report.changed() => {}
             Ok(()) = self.tracked_items.changed() => {}
@@ -130,7 +130,7 @@ impl Inputs {
     }
 
     pub(super) fn has_routes(&self, group: &str) -> bool {
-        self.groups_with_routes.borrow().contains(group)
+        self.routing_progress.borrow().groups.contains(group)
     }
 
     /// Whether no director on the other side of a partition can repeat the `ensure` scripts of `set` as well.
@@ -144,7 +144,7 @@ impl Inputs {
 
     /// Waits until a stopping agent has removed its routes.
     pub(super) async fn wait_for_routes_removed(&mut self) {
-        let removed = self.groups_with_routes.wait_for(BTreeSet::is_empty);
+        let removed = self.routing_progress.wait_for(|it| it.groups.is_empty());
         drop(timeout(Duration::from_millis(500), removed).await);
     }
 }
