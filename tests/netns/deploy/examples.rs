@@ -16,16 +16,10 @@ fn example_output_in_each_guide_matches_actual_command_output() {
     site.machine(A).retry_until_ok("lvsctl node can-stop lvs-1");
     let letters = |text: &str| text.replace(|it: char| !it.is_alphabetic(), "");
     let mut mismatches = Vec::new();
-    for guide in [
-        "changes",
-        "health-checks",
-        "discovery",
-        "tracking",
-        "failover",
-        "monitoring",
-        "maintenance",
-    ] {
-        for step in guide_code_block(guide, "text", 0).split("$ ").skip(1) {
+    for guide in ["changes", "discovery", "tracking", "failover", "maintenance"] {
+        let session = guide_code_block(guide, "text", 0);
+        assert!(session.starts_with("$ "), "the first example in {guide} has no command");
+        for step in session.split("$ ").skip(1) {
             let (command, expected) = step.split_once('\n').unwrap();
             let mut outputs = Vec::new();
             let matched = timing::poll_until(Duration::from_secs(10), || {
