@@ -1,5 +1,8 @@
 //! Rolling upgrades from the previous release, while clients keep connections open through IPVS.
 
+mod past;
+mod way_back;
+
 use std::net::SocketAddr;
 use std::path::Path;
 use std::thread::sleep;

@@ -8,7 +8,10 @@ use lvsmesh_tests::year::{FleetSite, Layout, Losses, Operation, Setup, Site as _
 
 /// Returns the losses, of which only those of the youngest connections may be above zero.
 #[track_caller]
-fn assert_keeps_every_client(year: &mut Year<FleetSite>, operation: Operation) -> Losses {
+pub(crate) fn assert_keeps_every_client(
+    year: &mut Year<FleetSite>,
+    operation: Operation,
+) -> Losses {
     let losses = year.measure(operation);
     let Losses { busy, idle, new, flows, persistent, .. } = losses;
     let is_harmless =

@@ -25,7 +25,14 @@ pub struct SharedFleet {
 impl SharedFleet {
     #[must_use]
     pub fn start(lab: Lab) -> Self {
+        Self::start_release(lab, None)
+    }
+
+    /// Starts the programs in `release`, or this build.
+    #[must_use]
+    pub fn start_release(lab: Lab, release: Option<&Path>) -> Self {
         let mut first = new_agent(&lab, LVS_1.0, "director");
+        first.set_release(release);
         first.init(FLEET);
         first.start();
         let root = Lvsctl {
@@ -34,12 +41,13 @@ impl SharedFleet {
             identity: None,
             directory: lab.directory(LVS_1.0),
             otlp_endpoint: None,
-            release_directory: None,
+            release_directory: release.map(Path::to_owned),
         };
         let mut fleet = Self { voters: vec![first], root, lab };
         fleet.wait_for_status("a leader", |status| status.quorum);
         for (name, role) in [(LVS_2.0, "director"), (RS_1.0, "realserver")] {
             let mut agent = new_agent(&fleet.lab, name, role);
+            agent.set_release(release);
             join(&agent, &fleet.create_token(&format!("--roles {role}")), &[]).expect("it joins");
             agent.start();
             fleet.voters.push(agent);
