@@ -148,9 +148,9 @@ services: [{{ name: web, vip: web, port: 80, scheduler: rr, forwarding: dr, pool
             self.fleet.agent_mut(name).stop_with(Signal::SIGTERM);
             self.fleet.agent_mut(name).start();
             self.fleet.wait_until_converged();
-            for command in ["undrain", "drain"] {
-                let _done = self.fleet.ctl.run(&[command, RS_1.0]).expect_success();
-            }
+            // The first drain is the example client's, so ending it needs consent.
+            let _ended = self.fleet.ctl.run(&["undrain", RS_1.0, "--yes"]).expect_success();
+            let _drained = self.fleet.ctl.run(&["drain", RS_1.0]).expect_success();
             output = wait_for_drains(count);
         }
         let numbers: Vec<usize> =
