@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use lvsmesh_tests::ci_job::Effect::{Foreseeable, Gap, Harmful, Harmless, Unforeseen};
-use lvsmesh_tests::ci_job::{Edit, assert_job_keeps_only_harmless_edits};
+use lvsmesh_tests::ci_job::{Edit, assert_job_keeps_only_harmless_edits, run_review_job};
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::Options;
 use lvsmesh_tests::pages::WebServer;
@@ -35,6 +35,8 @@ services:
   - { name: http, vip: web, port: 80, scheduler: wrr, pool: blue }
 ";
 const SERVERS: &str = "{ address: 192.168.3.3, port: 80 }, { address: 192.168.3.4, port: 80 }";
+const OTHER_POOL: &[(&str, &str)] =
+    &[("blue", "spare"), (SERVERS, "{ address: 192.168.3.5, port: 80 }")];
 const FIRST: &str = "real_servers: [";
 
 fn start() -> (Fleet, [WebServer; 5]) {
@@ -65,7 +67,7 @@ fn harmless_edits_are_kept_beside_a_real_server_that_is_down() {
         (Gap, "a server that has not started", &[(FIRST, "real_servers: [{ address: 192.168.3.8, port: 80 }, ")]),
         (Gap, "one server fewer", &[("{ address: 192.168.3.4, port: 80 }, ", "")]),
         (Gap, "blue/green with a new check path",
-            &[("blue", "green"), ("/health", "/ready"), (SERVERS, "{ address: 192.168.3.6, port: 80 }")]),
+            &[("/health", "/ready"), (SERVERS, "{ address: 192.168.3.6, port: 80 }")]),
     ];
     assert_job_keeps_only_harmless_edits(&fleet, &base, edits);
 }
@@ -79,12 +81,13 @@ fn harmful_edits_are_refused_or_undone() {
         (Foreseeable, "a mistyped check path", &[("/health", "/helth")]),
         (Foreseeable, "a wrong check port", &[("kind: http", "kind: http, port: 8080")]),
         (Foreseeable, "a server without the VIP", &[(FIRST, "real_servers: [{ address: 192.168.3.7, port: 80 }, ")]),
-        (Foreseeable, "a pool that has not started", &[("blue", "green"), (SERVERS, "{ address: 192.168.3.8, port: 80 }")]),
-        (Foreseeable, "a pool without the VIP", &[("blue", "green"), (SERVERS, "{ address: 192.168.3.7, port: 80 }")]),
-        (Foreseeable, "blue/green with the old check path", &[("blue", "green"), (SERVERS, "{ address: 192.168.3.6, port: 80 }")]),
+        (Foreseeable, "servers that have not started", &[(SERVERS, "{ address: 192.168.3.8, port: 80 }")]),
+        (Foreseeable, "servers without the VIP", &[(SERVERS, "{ address: 192.168.3.7, port: 80 }")]),
+        (Foreseeable, "blue/green with the old check path", &[(SERVERS, "{ address: 192.168.3.6, port: 80 }")]),
         (Foreseeable, "no weight", &[("port: 80 }", "port: 80, weight: 0 }")]),
         (Foreseeable, "a tiny connection limit", &[("port: 80 }", "port: 80, upper_threshold: 1 }")]),
         (Unforeseen, "NAT without a return route", &[("scheduler: wrr", "scheduler: wrr, forwarding: nat")]),
+        (Harmful, "another pool with other servers", OTHER_POOL),
         (Harmful, "the overflow scheduler", &[("wrr", "ovf")]),
         (Harmful, "a dead service on the port of the directors' proxy", &[("services:\n",
             "  - { name: new, real_servers: [{ address: 192.168.3.4, port: 8080 }], check: { kind: tcp } }\n\
@@ -92,4 +95,15 @@ fn harmful_edits_are_refused_or_undone() {
         (Harmful, "the wrong protocol", &[("scheduler: wrr", "scheduler: wrr, protocol: udp")]),
     ];
     assert_job_keeps_only_harmless_edits(&fleet, DOCUMENT, edits);
+}
+
+#[test]
+fn preview_fails_for_a_pool_that_would_cut_connections() {
+    let (fleet, _servers) = start();
+    let _applied = fleet.ctl.apply(DOCUMENT, &["--wait", "ready"]).expect_success();
+    let _passed = run_review_job(&fleet.ctl, &DOCUMENT.replace("blue", "spare")).expect_success();
+    let edited =
+        OTHER_POOL.iter().fold(DOCUMENT.to_owned(), |text, (old, new)| text.replace(old, new));
+    let review = run_review_job(&fleet.ctl, &edited);
+    assert!(review.code == 1 && review.out.contains("cut: "), "{review:#?}");
 }
